@@ -61,7 +61,7 @@ fn value_that_is_escaped_twice_raises_an_alarm_until_the_template_is_corrected()
 }
 
 #[test]
-fn hub_with_a_nick_twice_in_its_users_file_starts_and_keeps_its_accounts() -> anyhow::Result<()> {
+fn hub_with_a_nick_twice_in_its_users_file_keeps_that_account_and_follows_the_rest() -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
     let write = |nicks: &[&str]| {
         let user = |nick| json!({"nick": nick, "password": nick, "class": "owner"});
@@ -75,7 +75,8 @@ fn hub_with_a_nick_twice_in_its_users_file_starts_and_keeps_its_accounts() -> an
     group.launch()?;
     group.await_cli("status", 0, "ann and Ann")?;
     let accounts = group.cli("adc account ls")?;
-    for nick in ["ann", "bob", "Cyd"] {
+    assert!(!accounts.contains("bob"), "{accounts}");
+    for nick in ["ann", "Cyd"] {
         assert!(accounts.contains(nick), "{accounts}");
         let who = AdcIdentity::new(nick).with_password(nick);
         eventually(nick, DEADLINE, || AdcUser::log_in(group.adc_port(), &who))?;

@@ -384,7 +384,6 @@ struct Listed {
 
 /// The content of the file of registered users.
 pub(super) struct UsersFile {
-    /// The last entry of each nick.
     users: Vec<Registration>,
     /// Describes the first nick that has several entries.
     pub(super) flaw: Option<String>,
@@ -453,19 +452,10 @@ pub(super) async fn follow_users_file(
     }
 }
 
-/// Applies the file to the hub's accounts, and returns the alarm, if any. A flawed file changes and removes no account.
-/// It still adds the missing ones, or guests could take those nicks.
+/// Applies the file to the hub's accounts, and returns the alarm, if any.
 async fn register(hub: &HubAdmin, file: UsersFile) -> Result<Option<String>, HubAdminError> {
-    let mut problems = Vec::new();
-    let refused = match file.flaw {
-        None => hub.follow_file(BY_FILE, &file.users).await?,
-        Some(flaw) => {
-            problems.push(format!(
-                "{flaw}; until then, the file changes and removes no account"
-            ));
-            hub.add_from_file(BY_FILE, &file.users).await?
-        }
-    };
+    let refused = hub.follow_file(BY_FILE, &file.users).await?;
+    let mut problems = Vec::from_iter(file.flaw);
     if !refused.is_empty() {
         problems.push(format!("not registered: {}", refused.join("; ")));
     }
@@ -496,22 +486,14 @@ pub(super) fn read_users(file: &TextInput, exact_nicks: bool) -> anyhow::Result<
         registration.check().map_err(|error| wrong(error.to_string()))?;
         anyhow::Ok(registration)
     };
-    let (mut users, mut positions, mut flaw) = (Vec::<Registration>::new(), BTreeMap::new(), None);
-    for listed in listed {
-        let user = registration(listed)?;
-        let position = *positions
-            .entry(fold_nick(&user.nick, exact_nicks))
-            .or_insert(users.len());
-        let Some(earlier) = users.get_mut(position) else {
-            users.push(user);
-            continue;
-        };
-        let (first, nick) = (&earlier.nick, &user.nick);
-        flaw.get_or_insert_with(|| {
-            format!("usersFile: the hub takes {first} and {nick} for the same nick: remove one of them")
-        });
-        *earlier = user;
-    }
+    let users: Vec<_> = listed.into_iter().map(registration).collect::<Result<_, _>>()?;
+    let mut seen = BTreeMap::new();
+    let flaw = users.iter().find_map(|Registration { nick, .. }| {
+        let first = seen.insert(fold_nick(nick, exact_nicks), nick)?;
+        Some(format!(
+            "usersFile: the hub takes {first} and {nick} for the same nick: remove one of them"
+        ))
+    });
     Ok(UsersFile { users, flaw })
 }
 
@@ -540,9 +522,8 @@ mod tests {
         let error = read(&format!("[{}]", user("ada", "king"))).unwrap_err();
         assert_eq!(error, format!("usersFile FILE: ada: {CLASSES}"));
         assert!(read(&format!("[{}]", user(" ada", "owner"))).is_err());
-        assert_eq!(
-            read(&format!("[{},{}]", user("ann", "owner"), user("Ann", "owner"))),
-            Ok(1)
-        );
+        read(&format!("[{},{}]", user("ann", "owner"), user("Ann", "owner"))).unwrap();
+        let flaw = read_users(&file.as_path().into(), false).unwrap().flaw.unwrap();
+        assert!(flaw.contains("ann and Ann"), "{flaw}");
     }
 }

@@ -1,6 +1,6 @@
 //! Makes the hub's accounts follow the file of registered users.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{BULK_ACCOUNTS_MAX, HubAdmin, HubAdminError, Registration};
@@ -15,8 +15,9 @@ const FORMATS_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 impl HubAdmin {
     /// Registers the file's users, and removes the accounts that came from the file but are no longer in it. An account
-    /// that a command has changed or removed stays so until its entry goes, or has a new password. Returns the nicks that the hub
-    /// refused, each with the reason. Only works on the leader.
+    /// that a command has changed or removed stays so until its entry goes, or has a new password. A nick with
+    /// several entries keeps its account as it is. Returns the nicks that the hub refused, each with the reason. Only works on
+    /// the leader.
     ///
     /// # Errors
     /// When this member does not lead, or the outcome is unknown.
@@ -32,24 +33,25 @@ impl HubAdmin {
                     .await?;
             }
         }
-        self.apply_file(by, removals, users.iter().collect()).await
+        self.apply_file(by, removals, self.unambiguous(users)).await
     }
 
-    /// Like [`HubAdmin::follow_file`], but only registers the nicks that have no account, unless a command removed it.
-    ///
-    /// # Errors
-    /// When this member does not lead, or the outcome is unknown.
-    pub async fn add_from_file(
-        &self,
-        by: &str,
-        users: &[Registration],
-    ) -> Result<Vec<String>, HubAdminError> {
-        let is_new = |user: &&Registration| {
-            let key = folded(&user.nick, &self.limits);
-            self.read(|state| state.account(&key).is_none() && state.overridden(&key).is_none())
-        };
-        let new = users.iter().filter(is_new).collect();
-        self.apply_file(by, Vec::new(), new).await
+    /// Leaves out the nicks that have several entries, unless they have no account: guests could take those, so the last
+    /// entry counts.
+    fn unambiguous<'a>(&self, users: &'a [Registration]) -> Vec<&'a Registration> {
+        let mut entries = BTreeMap::<_, Vec<usize>>::new();
+        for (index, user) in users.iter().enumerate() {
+            entries
+                .entry(folded(&user.nick, &self.limits))
+                .or_default()
+                .push(index);
+        }
+        entries.retain(|key, indexes| {
+            indexes.len() == 1
+                || self.read(|state| state.account(key).is_none() && state.overridden(key).is_none())
+        });
+        let last = BTreeSet::from_iter(entries.values().filter_map(|indexes| indexes.last()));
+        last.into_iter().map(|index| &users[*index]).collect()
     }
 
     /// Commits `changes`, and those that `users` need.
