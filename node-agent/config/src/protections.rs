@@ -5,14 +5,15 @@ use anyhow::{Context as _, bail};
 use base::StateFile;
 use base::atomic::Fsync;
 use operator_api::MemberConfig;
-use operator_api::config::Lapse;
 use operator_api::config::group::{GroupConfig, Scope};
-use serde_json::Value;
+use operator_api::config::{Lapse, ServiceSettings};
+use serde_json::{Value, json};
 
-use crate::effective::read_own_files;
+use crate::effective::{FILE_BYTES_MAX, read_own_files};
 use crate::effects::USERS;
 
 const FILE: &str = "protections.json";
+const CRL: &str = "service.clientCrlFile";
 
 /// Records the restrictions of `own`: a member's client CA and revocation lists, or all of an edge cache's. `written` is
 /// its file as the author wrote it. Blocks.
@@ -48,10 +49,26 @@ pub(super) fn check(own: &MemberConfig, written: &Value) -> anyhow::Result<(Grou
         .context("check this machine's access rules, and delete the record of them")?
         .unwrap_or_default();
     whole.files = read_own_files(own).0.files;
+    if let ServiceSettings::Kv(kv) = &own.service
+        && let Some(cas) = &kv.client_ca_file
+        && base::TextInput::from(cas.as_path())
+            .read(FILE_BYTES_MAX)
+            .map_or_else(
+                |_| former.options.contains_key(CRL),
+                |pem| has_revocation_list(&pem),
+            )
+    {
+        whole.options.insert(CRL.to_owned(), json!(cas));
+    }
     if let Some(lapse) = openings(own, &former, &whole).find(|lapse| !lapse.is_stated_in(written)) {
         bail!("{lapse}. If you mean that, delete {}", file.path().display());
     }
     Ok((former, whole))
+}
+
+/// A client CA's file may hold the revocation lists too.
+fn has_revocation_list(pem: &[u8]) -> bool {
+    String::from_utf8_lossy(pem).contains("-----BEGIN X509 CRL-----")
 }
 
 /// Without its own users file, an edge cache admits all of its group's users.
@@ -66,6 +83,22 @@ mod tests {
     use operator_api::config::group::placeholder;
 
     use super::*;
+
+    #[test]
+    fn revocation_list_may_move_into_the_ca_file_but_not_vanish_from_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut written, cas) = (placeholder(ServiceKind::Kv), dir.path().join("ca.pem"));
+        (written["dataDir"], written["service"]["clientCaFile"]) = (json!(dir.path()), json!(cas));
+        let mut start = |pem: &str, list: Value| {
+            std::fs::write(&cas, pem).unwrap();
+            written["service"]["clientCrlFile"] = list;
+            keep(&serde_json::from_value(written.clone()).unwrap(), &written)
+        };
+        start("CA", json!("/crl")).unwrap();
+        start("CA\n-----BEGIN X509 CRL-----", Value::Null).unwrap();
+        let error = start("CA", Value::Null).unwrap_err().to_string();
+        assert!(error.contains("admits revoked certificates"), "{error}");
+    }
 
     #[test]
     fn damaged_record_refuses_the_configuration_and_is_kept() {

@@ -5,6 +5,7 @@ mod clients;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::pem::{certificate_refused, certificates, private_key};
 use base::{Reloadable, TextInput};
@@ -126,8 +127,13 @@ impl Certificate {
     ) -> Result<Self, String> {
         let protocols: Vec<_> = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         let parse = move |contents: &[Vec<u8>]| tls_config(trust, &contents[0], &contents[1], &protocols);
-        let verifier = |contents: &[Vec<u8>]| {
-            ClientVerifier::new(&contents[0], contents.get(1).map(Vec::as_slice)).map(Arc::new)
+        let had_lists = AtomicBool::new(false);
+        let verifier = move |contents: &[Vec<u8>]| {
+            let verifier = ClientVerifier::new(&contents[0], contents.get(1).map(Vec::as_slice))?;
+            if had_lists.fetch_or(verifier.has_lists(), Ordering::Relaxed) && !verifier.has_lists() {
+                return Err("the revocation lists are gone, which admits revoked certificates: add a list, even an empty one".to_owned());
+            }
+            Ok(Arc::new(verifier))
         };
         Ok(Self {
             server: Reloadable::load("certificate", server.into(), parse)?,

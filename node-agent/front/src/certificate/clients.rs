@@ -65,6 +65,10 @@ impl ClientVerifier {
         })
     }
 
+    pub(super) const fn has_lists(&self) -> bool {
+        !self.revoked.is_empty()
+    }
+
     /// Names the first list that matches no trusted CA.
     pub(super) fn doubt(&self) -> Option<String> {
         let (issuer, _) = self
@@ -356,25 +360,52 @@ mod tests {
         assert!(with(ExtendedKeyUsagePurpose::ServerAuth).contains("clientAuth"));
     }
 
+    fn revoking(ca: &Ca, serial: u64) -> rcgen::CertificateRevocationList {
+        let params = CertificateRevocationListParams {
+            this_update: date_time_ymd(2000, 1, 1),
+            next_update: date_time_ymd(2001, 1, 1),
+            crl_number: serial.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![RevokedCertParams {
+                serial_number: serial.into(),
+                revocation_time: date_time_ymd(2000, 1, 1),
+                reason_code: None,
+                invalidity_date: None,
+            }],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        params.signed_by(ca).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ca_file_that_loses_its_list_is_refused_and_the_revocation_stays() {
+        let (dir, ca) = (tempfile::tempdir().unwrap(), ca("ca"));
+        let [cas, cert, key] = ["cas", "cert", "key"].map(|name| dir.path().join(name));
+        std::fs::write(&cas, ca.pem() + &revoking(&ca, 7).pem().unwrap()).unwrap();
+        std::fs::write(&cert, ca.pem()).unwrap();
+        std::fs::write(&key, ca.key().serialize_pem()).unwrap();
+        let server = crate::Certificate::open_for(Some(&cas), &cert, &key, &[]).unwrap();
+        std::fs::write(&cas, ca.pem()).unwrap();
+        let reloaded = tokio::sync::Notify::new();
+        tokio::select! {
+            () = server.follow(|_| reloaded.notify_one()) => {}
+            () = reloaded.notified() => {}
+        }
+        assert!(server.alarm().unwrap().contains("revocation lists are gone"));
+        let revoked = issue(&ca, |params| params.serial_number = Some(7.into()));
+        assert!(
+            server
+                .clients
+                .unwrap()
+                .read(|verifier| refusal(verifier, &revoked))
+                .contains("is revoked")
+        );
+    }
+
     #[test]
     fn every_list_revokes_the_certificates_of_its_own_ca() {
         let (one, other) = (ca("one"), ca("other"));
-        let list = |serial: u64| {
-            let params = CertificateRevocationListParams {
-                this_update: date_time_ymd(2000, 1, 1),
-                next_update: date_time_ymd(2001, 1, 1),
-                crl_number: serial.into(),
-                issuing_distribution_point: None,
-                revoked_certs: vec![RevokedCertParams {
-                    serial_number: serial.into(),
-                    revocation_time: date_time_ymd(2000, 1, 1),
-                    reason_code: None,
-                    invalidity_date: None,
-                }],
-                key_identifier_method: KeyIdMethod::Sha256,
-            };
-            params.signed_by(&one).unwrap()
-        };
+        let list = |serial| revoking(&one, serial);
         let bundle = [one.pem(), other.pem(), list(1).pem().unwrap()].concat();
         let der = list(200).der().to_vec();
         for file in [
