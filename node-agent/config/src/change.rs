@@ -16,6 +16,8 @@ use crate::live::LiveConfig;
 use crate::version::{Rollback, Version};
 use crate::writers::{self, SOURCES, Writers};
 
+const UNREADABLE: &str = "the stored configuration cannot be decrypted";
+
 /// Why a change was not made.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
@@ -110,35 +112,26 @@ impl LiveConfig {
         Ok(edited)
     }
 
-    /// On the leader of a group without a stored configuration: stores the options of this member's files.
-    pub async fn store_own_files(&self) -> Result<(), ChangeError> {
-        let prepare = |live: &Self, next: &mut Version| {
-            ensure!(
-                !live.is_unreadable(),
-                "the stored configuration cannot be decrypted"
-            );
-            let (config, writers) = live.or_own_files(next)?;
-            live.ensure_runnable(&config)?;
-            (next.config, next.writers) = (Some(config), writers);
-            Ok(())
-        };
-        self.commit(None, "the members' files".to_owned(), prepare)
-            .await
-            .map(drop)
-    }
-
-    fn ensure_runnable(&self, config: &GroupConfig) -> anyhow::Result<()> {
-        let wanted = Effective::of(&self.own(), Some(config), &Writers::default(), Part::Member)?;
-        (self.0.check)(&wanted, false).map(drop)
-    }
-
     fn check_manager(&self, is_managed: bool) -> Result<(), ChangeError> {
         (is_managed || self.own().deployment() != Deployment::Pod)
             .then_some(())
             .ok_or(ChangeError::Managed)
     }
 
-    pub(super) fn is_unreadable(&self) -> bool {
+    /// Like [`Self::commit`], for a change that keeps the options, and so must not replace a version that it cannot read.
+    pub(super) async fn amend(
+        &self,
+        comment: String,
+        prepare: impl FnOnce(&Self, &mut Version) -> anyhow::Result<()> + Send + 'static,
+    ) -> Result<ConfigApplied, ChangeError> {
+        let amended = self.commit(None, comment, |live, next| {
+            ensure!(!live.is_unreadable(), UNREADABLE);
+            prepare(live, next)
+        });
+        Ok(amended.await?.0)
+    }
+
+    fn is_unreadable(&self) -> bool {
         let newest = self.node().config().borrow().version();
         self.version(newest).is_err()
     }
@@ -230,10 +223,7 @@ impl LiveConfig {
             self.0.files_of.get().map(|count| count(source))
         });
         if self.is_unreadable() {
-            ensure!(
-                edit.writer == Writer::Apply,
-                "the stored configuration cannot be decrypted"
-            );
+            ensure!(edit.writer == Writer::Apply, UNREADABLE);
             edited.effects.push(
                 "replaces a configuration that cannot be decrypted, with any access rules in it".to_owned(),
             );

@@ -26,11 +26,7 @@ impl LiveConfig {
     /// On the leader: enforces these sets too. Returns the group's version.
     pub async fn add_former_rules(&self, sets: Vec<ReadRules>) -> Result<u64, ChangeError> {
         let comment = "the rules that protected the restored files".to_owned();
-        let added = self.commit(None, comment, move |live, next| {
-            ensure!(
-                !live.is_unreadable(),
-                "the stored configuration cannot be decrypted"
-            );
+        let added = self.amend(comment, move |live, next| {
             ensure!(
                 live.own().service.kind() == ServiceKind::Tftp,
                 "only a boot server has such rules"
@@ -40,20 +36,16 @@ impl LiveConfig {
             (live.0.check)(&wanted, false).map(drop)?;
             live.keep_rules(next, sets)
         });
-        Ok(added.await?.0.version)
+        Ok(added.await?.version)
     }
 
     /// On the leader: leaves only the group's own rules. Returns the group's version.
     pub async fn drop_former_rules(&self) -> Result<u64, ChangeError> {
-        let dropped = self.commit(None, "dropped the former rules".to_owned(), |live, next| {
-            ensure!(
-                !live.is_unreadable(),
-                "the stored configuration cannot be decrypted"
-            );
+        let dropped = self.amend("dropped the former rules".to_owned(), |_, next| {
             next.former_rules.clear();
             Ok(())
         });
-        Ok(dropped.await?.0.version)
+        Ok(dropped.await?.version)
     }
 
     /// Adds `sets` to the former rules of `next`.

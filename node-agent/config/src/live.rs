@@ -199,18 +199,6 @@ impl LiveConfig {
         (state.status.version, state.version.clone())
     }
 
-    /// Whether one of the stored versions has changed `option` at or after `unix_ms`, by the group's wall time.
-    pub fn has_changed_since(&self, option: &str, unix_ms: u64) -> bool {
-        let history = self.0.node.config().borrow().clone();
-        let later = history
-            .versions()
-            .iter()
-            .filter(|version| version.unix_ms >= unix_ms);
-        later
-            .flat_map(|version| self.open(version))
-            .any(|version| version.changed.iter().any(|changed| changed == option))
-    }
-
     /// See [`Setup::inherits_sockets`].
     pub fn inherits_sockets(&self) -> bool {
         self.0.inherits_sockets

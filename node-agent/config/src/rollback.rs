@@ -83,11 +83,7 @@ impl LiveConfig {
 
     /// On the leader: keeps the change that is being tried. Returns the group's version.
     pub async fn confirm(&self) -> Result<u64, ChangeError> {
-        let confirmed = self.commit(None, "confirmed".to_owned(), |live, next| {
-            ensure!(
-                !live.is_unreadable(),
-                "the stored configuration cannot be decrypted"
-            );
+        let confirmed = self.amend("confirmed".to_owned(), |_, next| {
             ensure!(
                 !matches!(next.rollback, Rollback::Done { .. }),
                 "it is too late: {}",
@@ -100,7 +96,7 @@ impl LiveConfig {
             next.rollback = Rollback::Confirmed;
             Ok(())
         });
-        Ok(confirmed.await?.0.version)
+        Ok(confirmed.await?.version)
     }
 
     /// The version that is being tried, and the seconds until its rollback.

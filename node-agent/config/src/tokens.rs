@@ -64,11 +64,7 @@ impl LiveConfig {
         comment: String,
         change: impl FnOnce(&mut Vec<AdminToken>) -> anyhow::Result<()> + Send + 'static,
     ) -> Result<bool, ChangeError> {
-        let committed = self.commit(None, comment, move |live, next| {
-            ensure!(
-                !live.is_unreadable(),
-                "the stored configuration cannot be decrypted"
-            );
+        let committed = self.amend(comment, move |live, next| {
             let group = live.group();
             let before = if next.tokens.group == group {
                 next.tokens.listed.clone()
@@ -86,7 +82,7 @@ impl LiveConfig {
             }
             Ok(())
         });
-        Ok(committed.await?.0.is_new)
+        Ok(committed.await?.is_new)
     }
 
     fn group(&self) -> Option<String> {

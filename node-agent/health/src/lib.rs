@@ -266,8 +266,7 @@ impl Monitor {
     }
 
     async fn publish(&self, are_sources_agreed: &watch::Sender<bool>) {
-        let (observed, mut compared) = (&self.0.observed, differences::Comparison::default());
-        let mut peer_port = peer_port::PeerPort::default();
+        let (observed, mut peer_port) = (&self.0.observed, peer_port::PeerPort::default());
         loop {
             self.sample();
             let (mut own, others) = (self.own_report(), self.reports());
@@ -283,12 +282,10 @@ impl Monitor {
                 Some(alarm) => observed.node.health().trouble(STATE_FILES_HEALTH_PART, alarm),
                 None => observed.node.health().well(STATE_FILES_HEALTH_PART),
             }
-            compared.update(&own, &others, &observed.node.health());
             peer_port.update(&own, &others, &observed.node);
             let is_same_everywhere = observed.config.is_of_group()
                 || observed.config.effective().config.deployment() != Deployment::Machine;
-            are_sources_agreed
-                .send_replace(is_same_everywhere || differences::are_sources_agreed(&own, &others));
+            are_sources_agreed.send_replace(is_same_everywhere || self.are_sources_agreed());
             own.verdict = own.leads.then(|| self.judge(&own, &others));
             let report = Report {
                 member: own,

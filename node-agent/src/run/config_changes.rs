@@ -7,7 +7,7 @@ use std::time::Duration;
 use admin_client::{AdminClient, ClientError};
 use health::Monitor;
 use member_config::{ChangeError, LiveConfig};
-use operator_api::admin::config::EditConfig;
+use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
 use replication::{ConfigError, Feature};
 use tokio::time::{Instant, sleep};
@@ -26,6 +26,7 @@ const START_WAIT: Duration = Duration::from_secs(5);
 const SEEDS_WAIT: Duration = Duration::from_secs(60);
 
 const HEALTH_PART: &str = "edited files";
+const ADDRESSES_HEALTH_PART: &str = "virtual IP that differs";
 const OR_APPLY: &str = ", or run `quorate-agent config apply` with the file";
 
 /// Why the files are not in force, by how long that may last without an alarm.
@@ -57,12 +58,9 @@ async fn write_files(live: &LiveConfig, monitor: &Monitor, seeds: usize) {
         }
         let size = awaited.unwrap_or(0);
         let mut problems = submit_edits(live, monitor, is_local, size).await;
-        if !live.is_of_group() {
-            problems.extend(
-                store_first(live, monitor, is_local, size)
-                    .await
-                    .map(|why| (GRACE, vec![why])),
-            );
+        let unstored = store_first(live, monitor, is_local, size).await;
+        for why in unstored.into_iter().chain(report_differences(live, monitor)) {
+            problems.entry(GRACE).or_default().push(why);
         }
         since.retain(|patience, _| problems.contains_key(patience));
         let (mut alarms, mut notices) = (Vec::new(), Vec::new());
@@ -105,16 +103,41 @@ async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool, size:
             && monitor
                 .tally(size, |other, _| other.options == own)
                 .is_majority(false);
-    if !(is_agreed && node.supports(Feature::ConfigWriters)) {
+    if live.is_of_group() || !(is_agreed && node.supports(Feature::ConfigWriters)) {
         return None;
     }
+    // A group without options begins with those of its leader's files.
+    let mut nothing = EditConfig::default();
+    (nothing.writer, nothing.comment) = (Writer::File, "the members' files".to_owned());
     let error = live
-        .store_own_files()
+        .edit(nothing)
         .await
         .err()
         .filter(|error| !matches!(error, ChangeError::NotLeader))?;
     sleep(RETRY_AFTER).await;
     Some(format!("the group cannot store the members' options: {error}"))
+}
+
+/// Returns how the members' files differ while the group stores no options.
+fn report_differences(live: &LiveConfig, monitor: &Monitor) -> Option<String> {
+    let (differences, health) = (monitor.differences(), live.node().health());
+    match differences
+        .get("addresses")
+        .is_some_and(|others| 2 * others.len() > live.node().status().members.len())
+    {
+        true => health.ineligible(
+            ADDRESSES_HEALTH_PART,
+            "most members have other virtual IPs, so this one avoids leading",
+        ),
+        false => health.well(ADDRESSES_HEALTH_PART),
+    }
+    let described = differences
+        .iter()
+        .map(|(option, names)| format!("{option} (from {})", names.join(", ")));
+    let described = described.reduce(|all, next| format!("{all} and {next}"))?;
+    Some(format!(
+        "this machine's files differ in {described}, so a failover would change the service: make them equal and reload{OR_APPLY}"
+    ))
 }
 
 /// Submits the edits of this member's files that have a majority. The group counts as having at least `size` members.

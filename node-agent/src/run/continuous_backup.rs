@@ -173,7 +173,16 @@ impl Supervisor {
     /// Whether an administrator gave `continuousBackup` to this restored group, and not only to the original.
     fn is_option_own(&self, node_id: Option<u64>) -> bool {
         // The node IDs of a restored group count from the time of the restore in microseconds.
-        let is_changed = |id: u64| self.live.has_changed_since("continuousBackup", id / 1000);
+        let is_changed = |id: u64| {
+            let later = self
+                .live
+                .history()
+                .into_iter()
+                .filter(|revision| revision.unix_ms >= id / 1000);
+            later
+                .flat_map(|revision| revision.changed)
+                .any(|option| option == "continuousBackup")
+        };
         self.live.own().continuous_backup == self.options || node_id.is_some_and(is_changed)
     }
 
