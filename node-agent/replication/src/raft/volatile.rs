@@ -20,7 +20,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use crate::contract::group::NodeId;
-use crate::raft::pacing::DELAY_MAX;
 use crate::raft::running::Running;
 use crate::storage::types::{StoredMembership, is_quorum};
 use crate::transport::dial::Lane;
@@ -31,6 +30,8 @@ use copy::TableCopy;
 
 /// How long a follower may take to acknowledge a change, which can be the whole table.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest delay of a change that no client waits for.
+const DELAY_MAX: Duration = Duration::from_millis(2);
 /// The pause before a broken stream is opened again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
