@@ -263,7 +263,7 @@ impl Caches {
         let names = || Vec::from_iter(self.known.lock().keys().cloned());
         let mut stored = names();
         while let Some(file) = self.file.clone() {
-            sleep(super::REPORT_INTERVAL).await;
+            base::next_tick(super::REPORT_INTERVAL).await;
             let names = names();
             if names != stored {
                 let write = move || file.write(&names, Fsync::Yes).map(|()| names);

@@ -9,7 +9,7 @@ use member_config::LiveConfig;
 use operator_api::config::Deployment;
 use operator_api::verdict::MemberReport;
 use replication::Feature;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::Monitor;
 use super::probe::{self, Port, Protocol};
@@ -72,7 +72,7 @@ impl Monitor {
                     outcome => Some((port, outcome.is_ok())),
                 }
             });
-            let (outcomes, ()) = tokio::join!(join_all(probes), sleep(PROBE_INTERVAL));
+            let (outcomes, ()) = tokio::join!(join_all(probes), base::next_tick(PROBE_INTERVAL));
             let missed = outcomes
                 .iter()
                 .flatten()

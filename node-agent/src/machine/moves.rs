@@ -12,7 +12,7 @@ use uuid::Uuid;
 pub(super) async fn follow(node: Node, discovery: Discovery) {
     let mut looks = 0;
     loop {
-        sleep(LOOK_PAUSE).await;
+        base::next_tick(LOOK_PAUSE).await;
         let status = node.status();
         let (Some(view), Some(group), true) = (discovery.view(), status.group_id, status.serving) else {
             continue;

@@ -97,7 +97,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
 /// the service never sees it. Also shows in the verdict that a revocation list or a certificate is not in force.
 async fn check_access_files(config: LiveConfig, shown: StatusHandle) -> Infallible {
     loop {
-        tokio::time::sleep(TOKENS_CHECK_INTERVAL).await;
+        base::next_tick(TOKENS_CHECK_INTERVAL).await;
         match shown.certificate_alarm() {
             Some(alarm) => config.node().health().trouble(TLS_FILES, alarm),
             None => config.node().health().well(TLS_FILES),

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use prometheus::proto::MetricFamily;
-use tokio::time::MissedTickBehavior;
 
 use super::events::Events;
 use super::measures::{Measure, Reading, total};
@@ -61,11 +60,9 @@ impl History {
 
 /// Samples the member's status and metrics. Never returns.
 pub(super) async fn follow(member: Arc<dyn Member>, history: Arc<History>) {
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         for look in 0..LOOKS_PER_SAMPLE {
-            ticks.tick().await;
+            base::next_tick(LOOK_EVERY).await;
             let status = member.node_status();
             let families = (look == 0).then(|| member.metrics());
             let (now, mut kept) = (uptime(), history.kept());

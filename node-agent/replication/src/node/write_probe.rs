@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::Node;
 use crate::contract::config::{ConfigError, ConfigVersion};
@@ -30,7 +30,7 @@ impl Node {
             let (progress, idle, expected) =
                 (&self.member.faults.progress, Stall::default(), Stall::default());
             loop {
-                sleep(SAMPLE_INTERVAL).await;
+                base::next_tick(SAMPLE_INTERVAL).await;
                 let (status, stored) = (self.status(), progress.stored.load(Relaxed));
                 let waited =
                     progress
