@@ -34,7 +34,13 @@ impl Leader {
     }
 
     /// The time at which the loop must wake up even if no packet arrives.
-    pub(super) fn next_wake(&self) -> Duration {
+    pub(super) fn next_wake(&mut self) -> Duration {
+        // The timer of a download that has ended would wake the loop for nothing.
+        while let Some(Reverse((_, id))) = self.timers.peek()
+            && !self.keys.contains_key(id)
+        {
+            self.timers.pop();
+        }
         let timer = self
             .timers
             .peek()
