@@ -101,9 +101,10 @@ fn round(
     totals: &mut clients::Totals,
 ) -> anyhow::Result<()> {
     let [tftp, kv, adc] = &*groups;
-    // Each round replaces the file, so that the boot server has old content to free.
+    // Each round replaces the file, so that the boot server has old content to free. The trash would keep it for a week.
     let content = random_bytes(number.into(), MIB);
     tftp.put(clients::FILE, &content)?;
+    tftp.succeed(&["files", "purge", "--all"])?;
     let (server, store, hub) = (tftp.client_address()?, kv.member_ports(), adc.member_ports());
     scope(|threads| {
         let downloads = threads.spawn(|| clients::download(server, &content, lasts));

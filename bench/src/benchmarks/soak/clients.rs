@@ -24,8 +24,10 @@ const STORE_CLIENTS: usize = 100;
 const STORE_RATE: u32 = 1000;
 const VALUE_BYTES: usize = 256;
 
-/// The hub's users. Once per interval, one of them chats and one reconnects.
+/// The hub's users. Once per interval, one of them chats.
 const USERS: usize = 200;
+/// Users who reconnect per interval: enough to fill the login history in the first quarter of an hour's run.
+const RECONNECTS: usize = 10;
 const CHAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What the clients of all rounds have done.
@@ -111,10 +113,12 @@ pub(super) fn chat(ports: Vec<u16>, lasts: Duration) -> anyhow::Result<u64> {
     users.log_in_all(USERS, DEADLINE)?;
     let mut turns = 0;
     while began.elapsed() < lasts {
-        let (speaker, leaver) = (turns % USERS, (turns + USERS / 2) % USERS);
+        let speaker = turns % USERS;
         let line = format!("BMSG {} message{turns}\n", users.sid(speaker));
         users.send(speaker, line.as_bytes());
-        users.leave(leaver);
+        for offset in (1..USERS).step_by(USERS / RECONNECTS) {
+            users.leave((speaker + offset) % USERS);
+        }
         let left = now();
         while left.elapsed() < CHAT_INTERVAL {
             users.turn(CHAT_INTERVAL.saturating_sub(left.elapsed()), &mut |_, _, _| {})?;
@@ -122,5 +126,5 @@ pub(super) fn chat(ports: Vec<u16>, lasts: Duration) -> anyhow::Result<u64> {
         users.log_in_all(USERS, DEADLINE)?;
         turns += 1;
     }
-    Ok((USERS + turns) as u64)
+    Ok((USERS + turns * RECONNECTS) as u64)
 }
