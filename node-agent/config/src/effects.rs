@@ -16,6 +16,7 @@ const UPLOADS: &str = "service.uploads";
 pub(super) const TOKENS: &str = "service.tokensFile";
 pub(super) const USERS: &str = "service.usersFile";
 pub(super) const CLIENT_HOSTS: &str = "service.allowedClientHostnames";
+pub(super) const CLIENT_CA: &str = "service.clientCaFile";
 const REGISTERED_ONLY: &str = "service.registeredOnly";
 
 /// Whether a configuration keeps some clients from some data.

@@ -154,9 +154,9 @@ impl LiveConfig {
         live.0
             .state
             .send_modify(|state| (state.awaits_edits, state.is_new) = (true, is_new));
-        let keys = setup.keys.clone();
+        let (keys, own) = (setup.keys.clone(), live.own());
         node.export_config_with(Arc::new(move |bytes, to| {
-            export(&keys, bytes, to).map(Into::into)
+            export(&keys, &own, bytes, to).map(Into::into)
         }));
         let (state, holder) = (live.0.state.clone(), AddressHolder::default());
         node.restore_config_with(Arc::new(move |history| {

@@ -14,20 +14,27 @@ use tracing::warn;
 
 use crate::check::first_taken;
 use crate::effective::{Effective, Part, read_own_files};
-use crate::effects::{closing_options, restricts_access};
+use crate::effects::{CLIENT_CA, closing_options, restricts_access};
 use crate::version::Version;
 
-/// Implements [`replication::ExportConfig`].
-pub(super) fn export(keys: &Keys, bytes: &[u8], to: ExportTo) -> Option<Vec<u8>> {
-    let mut exported = keys.export(bytes)?;
-    match Version::open(&keys.of_config()?, bytes) {
-        Ok(version) if !version.is_exported() => exported.clear(),
-        Ok(version) if to == ExportTo::Backup && version.restricts_access() => {
-            exported = keys::with_label(&exported, &completed(Label::default(), &version));
-        }
-        _ => {}
-    }
-    Some(exported)
+/// Implements [`replication::ExportConfig`]. `own` is the member's configuration.
+pub(super) fn export(keys: &Keys, own: &MemberConfig, bytes: &[u8], to: ExportTo) -> Option<Vec<u8>> {
+    let exported = keys.export(bytes)?;
+    let Ok(version) = Version::open(&keys.of_config()?, bytes) else {
+        return Some(exported);
+    };
+    let mut label = completed(Label::default(), &version);
+    label.required.extend(client_ca(own).options.into_keys());
+    Some(match to {
+        ExportTo::Backup if label != Label::default() => keys::with_label(&exported, &label),
+        _ if version.is_exported() => exported,
+        _ => Vec::new(),
+    })
+}
+
+/// A client CA closes a store too, but is an option of each machine.
+fn client_ca(own: &MemberConfig) -> GroupConfig {
+    GroupConfig::of_whole_file(own).only(CLIENT_CA)
 }
 
 /// A `label` with all that the decrypted `version` adds to it.
@@ -85,9 +92,16 @@ pub(super) fn restore(
         }
         Err(_) => {}
     }
+    let archived = kept.clone().unwrap_or_default();
+    if let Some((kept, keys)) = kept.as_mut().zip(keys.of_config()) {
+        let earlier = history.versions().iter().rev();
+        let earlier = earlier.filter_map(|version| Version::open(&keys, &version.bytes).ok());
+        close_again(kept, &label, earlier);
+    }
     let stored = kept.as_ref().and_then(|kept| kept.config.clone());
     let needs_own_files = stored.is_none() && label != Label::default();
-    let present = stored.unwrap_or_else(|| read_own_files(own).0);
+    let mut present = stored.unwrap_or_else(|| read_own_files(own).0);
+    present.copy(CLIENT_CA, &client_ca(own));
     expect_closed(&label, &present)?;
     expect_free_addresses(kept.as_ref(), own, holder)?;
     if kept.is_none() && history.newest().is_some() {
@@ -101,9 +115,10 @@ pub(super) fn restore(
     let (mut next, mut former_rules) = (kept.unwrap_or_default(), label.former_rules);
     former_rules.extend(label.rules);
     ReadRules::retain_distinct(&mut former_rules, &present);
-    if former_rules != next.former_rules {
-        (next.former_rules, next.changed) = (former_rules, Vec::new());
-        "the rules that protected the restored files".clone_into(&mut next.comment);
+    next.former_rules = former_rules;
+    if next != archived {
+        next.changed = Vec::new();
+        "the rules that protected the restored data".clone_into(&mut next.comment);
         let keys = keys
             .of_config()
             .ok_or("this member needs a tokenFile to store the backup's access rules")?;
@@ -119,6 +134,23 @@ pub(super) fn restore(
     })
 }
 
+/// Adds the options that had closed the restored data, each with the last value that it had in the `earlier` versions,
+/// newest first. All other options stay the latest, because they may have revoked credentials since.
+fn close_again(latest: &mut Version, label: &Label, earlier: impl Iterator<Item = Version>) {
+    let Some(config) = &mut latest.config else {
+        return;
+    };
+    for version in earlier {
+        let former = version.config.unwrap_or_default();
+        for option in closing_options(&former).filter(|option| label.required.contains(option)) {
+            if !config.options.contains_key(&option) {
+                config.copy(&option, &former);
+                latest.writers.copy(&option, &version.writers);
+            }
+        }
+    }
+}
+
 /// Fails if the `present` configuration would open a whole service that was closed.
 fn expect_closed(label: &Label, present: &GroupConfig) -> Result<(), String> {
     let is_set = |option: &&String| match option.as_str() {
@@ -128,8 +160,9 @@ fn expect_closed(label: &Label, present: &GroupConfig) -> Result<(), String> {
     label.required.iter().find(|option| !is_set(option)).map_or(Ok(()), |option| {
         Err(format!(
             "the new group would lack {}, which protected the backup's data: add its field to the resource, or add it to \
-             the members' files with --restore-without-config",
-            base::printable(option)
+             the members' files{}",
+            base::printable(option),
+            if option == CLIENT_CA { "" } else { " with --restore-without-config" }
         ))
     })
 }
@@ -185,6 +218,7 @@ fn expect_free_addresses(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::effects::{TOKENS, USERS};
 
     #[test]
     fn only_a_holder_that_renews_its_address_stops_the_restore_for_good() {
@@ -199,6 +233,27 @@ mod tests {
             );
             assert_eq!(holder.after(None, later).is_some(), is_stopped);
         }
+    }
+
+    #[test]
+    fn group_that_was_opened_later_gets_its_last_tokens_and_keeps_its_latest_users() {
+        let version = |tokens: Option<&str>, users: &str| {
+            let mut config = GroupConfig::default();
+            config.store(USERS, users.to_owned());
+            tokens.inspect(|tokens| config.store(TOKENS, (*tokens).to_owned()));
+            Version {
+                config: Some(config),
+                ..Version::default()
+            }
+        };
+        let earlier = [
+            version(None, "ann"),
+            version(Some("rotated"), "ann bob"),
+            version(Some("revoked"), "ann bob"),
+        ];
+        let (mut latest, label) = (earlier[0].clone(), completed(Label::default(), &earlier[2]));
+        close_again(&mut latest, &label, earlier.into_iter());
+        assert_eq!(latest.config, version(Some("rotated"), "ann").config);
     }
 
     #[test]

@@ -149,3 +149,28 @@ fn weaker_files_on_most_seeds_open_no_restored_file() -> anyhow::Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn store_that_required_certificates_is_restored_only_with_a_client_ca() -> anyhow::Result<()> {
+    let tls = json!({"certFile": "/var/lib/quorate/crt", "keyFile": "/var/lib/quorate/key"});
+    let open = || Setup::kv().options(json!({"tls": tls}));
+    let closed = || Setup::kv().options(json!({"tls": tls, "clientCaFile": tls["certFile"]}));
+    on_three(Setup::kv(), |machines| {
+        let pair = rcgen::generate_simple_self_signed(["store".to_owned()])?;
+        machines.kill_all(ALL);
+        for number in ALL {
+            machines.write_file(number, "crt", pair.cert.pem())?;
+            machines.write_file(number, "key", pair.signing_key.serialize_pem())?;
+            machines.configure(number, &file(closed()))?;
+            machines.start_configured(number)?;
+        }
+        machines.await_whole()?;
+        back_up(machines)?;
+        restore(machines, open())?;
+        machines.await_log(1, "would lack service.clientCaFile")?;
+        restore(machines, closed())?;
+        eventually("the restored group has a leader", DEADLINE, || {
+            machines.leader(&[1], 1).map(drop)
+        })
+    })
+}

@@ -44,8 +44,8 @@ pub(crate) fn carry_over(latest: &LatestAccess, restored: &mut Replay) -> anyhow
     Ok(lines)
 }
 
-/// Replaces the restored configuration by the latest one under which the service was closed, if it was at the moment. Its
-/// label gains all that protected the restored data, which a member keeps in force.
+/// Replaces the restored configuration by the latest one. Its label gains all that protected the restored data, which a member
+/// keeps in force.
 fn carry_config(latest: &ConfigHistory, restored: &mut Replay) -> anyhow::Result<()> {
     // Another timeline may have the same version with other former rules.
     let own_rules = label_of(restored.config()).unwrap_or_default().former_rules;
@@ -58,15 +58,14 @@ fn carry_config(latest: &ConfigHistory, restored: &mut Replay) -> anyhow::Result
     if services::users_close_store(restored) {
         former.required.remove("service.tokensFile");
     }
-    let is_open = |version: &mut ConfigVersion| {
-        keys::label_of(&version.bytes).is_none_or(|label| label.required.is_empty())
+    let is_closed = |version: &ConfigVersion| {
+        keys::label_of(&version.bytes).is_some_and(|label| !label.required.is_empty())
     };
-    while !former.required.is_empty() && versions.pop_if(is_open).is_some() {}
+    ensure!(
+        former.required.is_empty() || versions.iter().any(is_closed),
+        "the group has been opened since, and no longer has the last configuration that closed it"
+    );
     let Some(newest) = versions.last_mut() else {
-        ensure!(
-            former.required.is_empty(),
-            "the group has been opened since, and no longer has the last configuration that closed it"
-        );
         return Ok(());
     };
     let own = keys::label_of(&newest.bytes).unwrap_or_default();

@@ -99,7 +99,7 @@ async fn read_error_in_a_later_segment_refuses_the_restore() {
 }
 
 #[tokio::test]
-async fn store_that_was_opened_later_gets_the_last_tokens_that_closed_it() {
+async fn store_that_was_opened_later_gets_the_latest_configuration_and_still_requires_tokens() {
     let mut site = Site::of("a b c");
     let closed = "\x03`service.tokensFile`\0\x01";
     for (version, (entry, bytes)) in (1..).zip(site.log.iter_mut().zip([closed, closed, "\x01"])) {
@@ -111,10 +111,10 @@ async fn store_that_was_opened_later_gets_the_last_tokens_that_closed_it() {
     }
     site.base(0, 0).await;
     site.segment(1..=3).await;
-    assert_eq!(
-        site.restore_first_entry().await.unwrap().state.config().version(),
-        2
-    );
+    let restored = site.restore_first_entry().await.unwrap();
+    let label = crate::continuous::access::label_of(restored.state.config()).unwrap();
+    assert_eq!(restored.state.config().version(), 3);
+    assert_eq!(Vec::from_iter(label.required), ["service.tokensFile"]);
 }
 
 #[tokio::test]
