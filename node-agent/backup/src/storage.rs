@@ -37,7 +37,7 @@ impl Storage {
         }
         let kind = match place.strip_prefix("s3://") {
             Some(bucket) => Bucket::open(bucket, config).map(|bucket| Backend::Bucket(Box::new(bucket))),
-            None if place.is_empty() || place.contains("://") => Err(anyhow!(
+            None if place.is_empty() || place.contains("://") || place.starts_with("s3:") => Err(anyhow!(
                 "the location must be a directory, or a bucket as s3://BUCKET/PREFIX"
             )),
             None => Ok(Backend::Directory(PathBuf::from(&place))),
@@ -130,6 +130,15 @@ fn has_credentials(place: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mistyped_bucket_is_no_directory() {
+        let config = ArchiveConfig {
+            place: "s3:/backups/kv".to_owned(),
+            ..ArchiveConfig::default()
+        };
+        assert!(Storage::open(&config).is_err());
+    }
 
     #[test]
     fn credentials_in_the_place_are_refused_and_not_shown() {
