@@ -191,6 +191,12 @@ fn keys_are_rotated_and_content_goes_with_the_last_backup_of_its_key() -> anyhow
     back_up(&group, &archive, "")?;
     group.cli_refuses(&check(&old), "is not encrypted")?;
     back_up(&group, &archive, &format!("{old} --name=before"))?;
+    for flags in ["--keep-last=1", &new] {
+        group.cli_refuses(
+            &format!("backup --service tftp --archive {place} {flags}"),
+            "with another key",
+        )?;
+    }
     for key in [&both, &new] {
         back_up(&group, &archive, &format!("{key} --keep-last=1"))?;
         assert_eq!(content_folders(&archive)?, [0, 1, 1]);

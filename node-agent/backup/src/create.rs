@@ -7,16 +7,16 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use operator_api::admin::BackupDone;
 use operator_api::config::ContinuousBackup;
-use replication::{Backup, BackupHeader};
+use replication::{Backup, BackupHeader, successor_id};
 use uuid::Uuid;
 
 use super::archive::Archive;
 use super::catalog::Catalog;
 use super::chunks::{checked, drain, from_bytes, read_to_end};
 use super::contents::{ContentDigest, STATE_BYTES_MAX, contents, verify_digest};
-use super::history::{BackupOrigin, Retention};
+use super::history::{BackupOrigin, History, Retention};
 use super::lock::Lock;
-use super::members::SourceMembers;
+use super::members::{LogEnd, SourceMembers};
 use super::names::{self, BackupName};
 use super::{note, prune};
 
@@ -62,7 +62,7 @@ impl CreateArgs {
         }
         let admit = |catalog: &Catalog| match self.adopt_archive {
             true => Ok(()),
-            false => catalog.history().admit(members.group, archive.place()),
+            false => admit(&catalog.history(), archive, members),
         };
         // Check before locking, so that a refused group writes nothing to the archive.
         let mut catalog = Catalog::read(archive).await?;
@@ -71,8 +71,11 @@ impl CreateArgs {
             catalog.refresh(archive).await?;
             admit(&catalog)?;
             let is_base = self.recoverable_days.is_some();
+            let timeline = members
+                .timeline
+                .or_else(|| new_timeline(&catalog.history(), members));
             archive
-                .take_turn(lock, &mut catalog, (members.group, members.timeline), is_base)
+                .take_turn(lock, &mut catalog, (members.group, timeline), is_base)
                 .await?;
             let name = BackupName::new(members.now(), self.name.clone());
             let (header, bytes) = self.take(archive, lock, members, &name).await?;
@@ -176,6 +179,33 @@ impl CreateArgs {
         }
         bail!("the group's files changed {ATTEMPTS_MAX} times during the backup: try again")
     }
+}
+
+/// Fails unless `members` may write to the archive without adopting it.
+fn admit(history: &History, archive: &Archive, members: &SourceMembers) -> anyhow::Result<()> {
+    let place = archive.place();
+    history.admit(members.group, place)?;
+    history.expect_key(&Vec::from_iter(archive.keys().map(Some)), place)?;
+    if let LogEnd::Applied(index) = members.end
+        && let Some(later) = history.ahead_of(members.group, index)
+    {
+        ensure!(
+            later == members.group,
+            "a later group ({later}) has continued in the archive {place}, and this one has no leader: use another archive, or \
+             add --adopt-archive"
+        );
+    }
+    Ok(())
+}
+
+/// A new timeline if the group's log has gone back behind its newest backup, as after a revert of its disks. In an archive
+/// with a log, continuous backup decides that by the log's hash.
+fn new_timeline(history: &History, members: &SourceMembers) -> Option<Uuid> {
+    let LogEnd::Committed(index) = members.end else {
+        return None;
+    };
+    let has_gone_back = history.ahead_of(members.group, index) == Some(members.group);
+    (has_gone_back && history.logged.is_empty()).then(|| successor_id(members.group))
 }
 
 impl Archive {

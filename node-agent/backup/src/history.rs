@@ -169,11 +169,7 @@ impl History {
                      ({group}) was not restored from one of them: restore one, use another archive, or add --adopt-archive \
                      (adoptArchive)"
                 ),
-                Err(Unreadable::OtherKey) => bail!(
-                    "the archive {place} holds backups of another group, or of this one with another key (the newest is \
-                     {name}): add that key as a further line of the key file, use another archive, or add --adopt-archive \
-                     (adoptArchive)"
-                ),
+                Err(Unreadable::OtherKey) => return Err(other_key(place, name)),
                 Err(Unreadable::Failed(why)) => {
                     bail!("cannot find out which group wrote the backup {name}: {why}")
                 }
@@ -181,6 +177,26 @@ impl History {
             }
         }
         Ok(())
+    }
+
+    /// Fails unless a writer with these `keys` can read the newest backup. Its retention would otherwise remove the backups
+    /// that the stored key opens, or it would write plain text.
+    pub(super) fn expect_key(&self, keys: &[KeyId], place: &str) -> anyhow::Result<()> {
+        let lacks_key = |newest: &&ArchiveEntry| match &newest.origin {
+            Ok(origin) => origin.key.is_some() && !keys.contains(&origin.key),
+            Err(why) => *why == Unreadable::OtherKey,
+        };
+        self.entries
+            .last()
+            .filter(lacks_key)
+            .map_or(Ok(()), |newest| Err(other_key(place, &newest.name)))
+    }
+
+    /// The group of the newest backup, if that is of the lineage of `group` and reaches beyond the log `index`.
+    pub(super) fn ahead_of(&self, group: Uuid, index: u64) -> Option<Uuid> {
+        let newest = self.entries.iter().rfind(|entry| entry.is_of(group))?;
+        let origin = newest.origin.as_ref().ok()?;
+        (origin.index > index).then_some(origin.group_id)
     }
 
     /// Keeps the backups that match `name` and were taken at or before `before`. Fails if none is left.
@@ -304,6 +320,13 @@ impl History {
             .map(|(_, name)| name.clone())
             .collect()
     }
+}
+
+fn other_key(place: &str, newest: &BackupName) -> anyhow::Error {
+    anyhow::anyhow!(
+        "the archive {place} holds backups of another group, or of this one with another key (the newest is {newest}): add \
+         that key as a line of the key file, use another archive, or add --adopt-archive (adoptArchive)"
+    )
 }
 
 /// The backups that were taken more than `window` before `new`. A pause between two backups that is far longer than

@@ -53,10 +53,20 @@ pub(super) struct SourceMembers {
     /// The timeline of a base backup. Any other backup belongs to the group's newest.
     pub(super) timeline: Option<Uuid>,
     members: Vec<AdminClient>,
-    /// The minimum log index that the backup must include.
-    at_least: u64,
+    pub(super) end: LogEnd,
     /// Takes the place of `members` for a base backup.
     local: Option<LocalMember>,
+}
+
+/// What is known of the end of the group's log before the backup is taken.
+#[derive(Clone, Copy)]
+pub(super) enum LogEnd {
+    /// The leader's commit index, which the backup must include.
+    Committed(u64),
+    /// The highest applied index of the members that respond. They have no leader, so they may lag.
+    Applied(u64),
+    /// The member in this process leads, and writes a base backup.
+    Local,
 }
 
 impl SourceMembers {
@@ -67,7 +77,7 @@ impl SourceMembers {
             timeline: Some(timeline),
             members: Vec::new(),
             local: Some(member),
-            at_least: 0,
+            end: LogEnd::Local,
         }
     }
 
@@ -101,7 +111,7 @@ impl SourceMembers {
             group,
             timeline: None,
             members: others.iter().map(|address| leader.client_at(address)).collect(),
-            at_least: status.commit_index,
+            end: LogEnd::Committed(status.commit_index),
             local: None,
         })
     }
@@ -128,8 +138,8 @@ impl SourceMembers {
             service: furthest.service,
             group: *group,
             timeline: None,
+            end: LogEnd::Applied(furthest.applied_index),
             members: members.into_iter().map(|(.., client)| client).collect(),
-            at_least: 0,
             local: None,
         })
     }
@@ -145,10 +155,14 @@ impl SourceMembers {
             let (chunks, verified) = checked(stream_of(local.node.base_backup().await?), self.group);
             return take(chunks, verified).await;
         }
+        let at_least = match self.end {
+            LogEnd::Committed(index) => index,
+            LogEnd::Applied(_) | LogEnd::Local => 0,
+        };
         let mut problem = anyhow::anyhow!("the group has no members");
         for member in &self.members {
             let taken = async {
-                let (chunks, verified) = checked(chunks(member.backup(self.at_least).await?), self.group);
+                let (chunks, verified) = checked(chunks(member.backup(at_least).await?), self.group);
                 take(chunks, verified).await
             };
             match taken.await {

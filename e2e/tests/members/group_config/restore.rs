@@ -174,3 +174,53 @@ fn store_that_required_certificates_is_restored_only_with_a_client_ca() -> anyho
         })
     })
 }
+
+#[test]
+fn old_member_without_a_leader_does_not_take_the_archive_back() -> anyhow::Result<()> {
+    on_three(Setup::tftp(), |machines| {
+        let old = machines.disk(1).join("old");
+        back_up(machines)?;
+        machines.kill_all(ALL);
+        fs::rename(machines.data(1), &old)?;
+        fs::create_dir(machines.data(1))?;
+        restore(machines, Setup::tftp())?;
+        eventually("the restored group has a leader", DEADLINE, || {
+            machines.leader(&[1], 1).map(drop)
+        })?;
+        back_up(machines)?;
+
+        machines.kill(1);
+        fs::remove_dir_all(machines.data(1))?;
+        fs::rename(&old, machines.data(1))?;
+        machines.configure(1, &file(Setup::tftp()))?;
+        machines.start_configured(1)?;
+        let line = format!("backup --service tftp --archive {ARCHIVE}");
+        machines.await_cli(&line, 1, "a later group").map(drop)
+    })
+}
+
+#[test]
+fn backup_after_a_revert_of_the_disk_is_the_newest() -> anyhow::Result<()> {
+    Setup::tftp().members(1).spares(2).on_machines(|machines| {
+        let old = machines.disk(1).join("old");
+        machines.kill(1);
+        let mut copy = std::process::Command::new("cp");
+        ensure!(copy.arg("-a").arg(machines.data(1)).arg(&old).status()?.success());
+        machines.start_configured(1)?;
+        machines.await_whole()?;
+        for number in 0..10 {
+            machines.put(1, "menu", format!("abandoned {number}").as_bytes())?;
+        }
+        back_up(machines)?;
+
+        machines.kill(1);
+        fs::remove_dir_all(machines.data(1))?;
+        fs::rename(&old, machines.data(1))?;
+        machines.start_configured(1)?;
+        machines.await_whole()?;
+        machines.put(1, "menu", b"current")?;
+        back_up(machines)?;
+        restore(machines, Setup::tftp())?;
+        machines.await_served(1, "menu", b"current")
+    })
+}
