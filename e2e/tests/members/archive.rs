@@ -214,6 +214,21 @@ fn keys_are_rotated_and_content_goes_with_the_last_backup_of_its_key() -> anyhow
 }
 
 #[test]
+fn check_below_a_directory_removes_nothing_that_was_there() -> anyhow::Result<()> {
+    let group = single(None)?;
+    let (dir, archive) = (group.scratch(), group.scratch().join("restored"));
+    back_up(&group, &archive, "")?;
+    let check = ["restore", "--check", "--archive", "restored", "--dir", "."];
+    let checked = std::process::Command::new(e2e::program::agent()?)
+        .args(check)
+        .current_dir(dir)
+        .output()?;
+    assert!(checked.status.success(), "{checked:?}");
+    assert_eq!(names(&archive)?.len(), 1);
+    Ok(())
+}
+
+#[test]
 fn one_file_backup_fails_unless_it_can_be_restored() -> anyhow::Result<()> {
     let store = Setup::kv().members(1).local()?;
     let dir = store.scratch().join("disk");

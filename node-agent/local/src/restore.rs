@@ -60,7 +60,9 @@ pub async fn run_with(args: RestoreArgs, verify: Verify<'_>) -> anyhow::Result<(
         return restore_from(args, backup, file, verify).await;
     }
     // Download below --dir: a TFTP group's files may be large, and that disk must have room for them anyway.
-    let directory = Directory::open(args.local.dir.as_ref().map(|dir| dir.join("restored")).as_deref())?;
+    // The folder is removed afterwards, so its name must be a new one.
+    let name = format!("restored-{}", uuid::Uuid::new_v4().simple());
+    let directory = Directory::open(args.local.dir.as_ref().map(|dir| dir.join(name)).as_deref())?;
     let file = directory.path().join("backup");
     let outcome = async {
         match &args.file {
