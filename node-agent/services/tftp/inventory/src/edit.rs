@@ -128,7 +128,10 @@ impl Transaction<'_> {
         let assigned = self.order(&name, &mut record, (edit.action, terms), only)?;
         let is_waiting = assigned.is_some() && self.inventory.hold(&record).is_some();
         let had_script = (is_cancellation || assigned.is_some()) && self.remove_scripts(&record)?;
-        let is_empty = !name.is_given() && record.assignment.is_none() && record.variables.is_empty();
+        // Only the record knows that a sheet's order was imported before, and so has been cancelled.
+        let is_imported = record.imported.is_some() && self.inventory.has_safeguards();
+        let is_empty =
+            !name.is_given() && record.assignment.is_none() && record.variables.is_empty() && !is_imported;
         if !(is_removal || is_empty && is_cancellation) {
             self.put(name.clone(), record);
         }
@@ -188,6 +191,14 @@ impl Transaction<'_> {
                     return Err(Refusal::IdentifierTaken(name.clone(), device, holder));
                 }
                 let mut other = self.take(&holder).unwrap_or_default();
+                // The device's pending order was not given for the installed machine that it now names.
+                let is_local = other
+                    .assignment
+                    .as_ref()
+                    .is_some_and(|own| own.target == Target::Local);
+                if let Some(own) = record.assignment.as_mut().filter(|own| own.is_pending()) {
+                    own.needs_resume |= (other.last_start > 0 || is_local) && self.inventory.has_safeguards();
+                }
                 // Only an identifier by which an administrator has named a device says that it is this machine.
                 if holder.is_given() || origin == Some(Origin::Learned) && self.inventory.has_safeguards() {
                     other.forget(&device);

@@ -149,6 +149,30 @@ fn undated_row_waits_after_a_restore_or_the_removal_of_its_installed_device() {
 }
 
 #[test]
+fn pending_row_that_is_edited_to_name_an_installed_machine_waits() {
+    let server = machine(2, "", "");
+    for target in [once(), Target::Local] {
+        let mut group = Group::new();
+        group.assign(port(2), target.clone());
+        assert_eq!(group.installs(&server), target == once());
+        group.import(once(), before(2)).unwrap();
+        group
+            .import_row(row("a", &[2], Action::Import(once())), before(2))
+            .unwrap();
+        assert_eq!(group.choice(&server), Choice::Held(Hold::Installed));
+    }
+}
+
+#[test]
+fn unchanged_row_without_a_name_revives_no_cancelled_order() {
+    let (mut group, unnamed) = (Group::new(), Edit::of(port(1), Action::Import(once())));
+    group.import_row(unnamed.clone(), before(2)).unwrap();
+    group.edit(vec![Edit::of(port(1), Action::Unassign)]).unwrap();
+    group.import_row(unnamed, before(2)).unwrap();
+    assert!(!group.installs(&machine(1, "", "")));
+}
+
+#[test]
 fn profile_that_was_assigned_once_becomes_permanent_only_in_so_many_words() {
     let mut group = Group::former();
     group.import(once(), Terms::default()).unwrap();
