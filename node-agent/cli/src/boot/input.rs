@@ -11,13 +11,12 @@ use sha2::{Digest as _, Sha256};
 use tempfile::{NamedTempFile, TempPath};
 use tftp::boot::content::{Content, HEAD_BYTES};
 use tftp::boot::inventory::is_name_character;
+use tftp::boot::route::DIGEST_CHARS;
 
 /// Size limit for a download. The largest initrds, which hold a whole live system, have about 2 GiB.
 const DOWNLOAD_BYTES_MAX: u64 = 8 << 30;
 /// Maximum characters of a file's own name that its stored name keeps.
 const NAME_CHARS_MAX: usize = 40;
-/// Hex digits of the SHA-256 in a stored name.
-const DIGEST_CHARS: usize = 12;
 
 /// A file that has been read once.
 #[derive(Debug)]

@@ -1,5 +1,6 @@
 //! Says what a name below `quorate-boot/` means; the crate's documentation lists the names. Pure.
 
+use tftp_files::path::FilePath;
 use tftp_files::state::TftpState;
 use tftp_inventory::{
     Choice, Confirmation, Device, Identity, Loader, PROFILE_SCRIPT, Profile, ProfileName, StoredFiles as _,
@@ -13,6 +14,9 @@ use crate::{Boot, LOCAL, PROFILES, ROOT, START, Ticket, grub};
 
 /// The response to a report. iPXE refuses an empty file.
 pub const RECEIPT: &str = "#!ipxe\n";
+
+/// Number of hexadecimal digits of its SHA-256 with which the name of a profile's uploaded file starts.
+pub const DIGEST_CHARS: usize = 12;
 
 /// What a request gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,16 +96,23 @@ pub fn attached_names(state: &TftpState, path: &str) -> Vec<String> {
     Vec::from_iter(files.map(|(requested, _)| format!("{}{requested}", name.directory())))
 }
 
-/// Whether this stored file is the source of a profile's template, which only an administrator may read. A file that
-/// is uploaded for a profile, and not part of it yet, is known by its extension.
+/// Whether this stored file may be the source of a profile's template, which only an administrator may read. Any file that
+/// was uploaded for a profile may be one, until the profile's record or its stored script uses it.
 #[must_use]
 pub fn is_template_source(state: &TftpState, path: &str) -> bool {
-    in_profile(state, path).is_some_and(|(_, profile, file)| {
+    in_profile(state, path).is_some_and(|(name, profile, file)| {
         match profile.filter(|profile| profile.stored_files().any(|own| own == file)) {
             Some(profile) => profile.sources().any(|own| own == file),
-            None => file.ends_with(".j2"),
+            None if file.ends_with(".j2") => true,
+            None => state.version(&name.script_path()).is_none() && is_named_by_content(state, path, file),
         }
     })
+}
+
+/// Whether the name `file` of the stored `path` starts with the hash of its content, as all do that `boot` uploads.
+fn is_named_by_content(state: &TftpState, path: &str, file: &str) -> bool {
+    let stored = FilePath::try_new(path).ok().and_then(|path| state.lookup(&path));
+    stored.is_some_and(|stored| file.starts_with(&stored.content.to_string()[..DIGEST_CHARS]))
 }
 
 /// A name below `profile_url` in the command line that leads to no file of the profile. A prefix is enough where the machine

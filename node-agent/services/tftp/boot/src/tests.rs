@@ -297,3 +297,16 @@ fn a_command_line_never_becomes_ipxe_commands() {
     let kernel = "kernel --timeout 5000 k initrd=initrd0 ds=nocloud;s=x shell --- quiet";
     assert_eq!(script.lines().nth(1), Some(kernel));
 }
+
+#[test]
+fn uploaded_file_is_private_until_its_profile_uses_it() {
+    let mut group = Group::with_profile();
+    let mut is_private = |file: &str| {
+        let path = format!("quorate-boot/profiles/{file}");
+        group.put(&path);
+        route::is_template_source(&group.state, &path)
+    };
+    assert!(is_private("debian/010101010101-secret.inc") && is_private("new/010101010101-secret.inc"));
+    assert!(!is_private("debian/525400123456-preseed.cfg"));
+    assert!(!is_private("former/boot.ipxe") && !is_private("former/010101010101-vmlinuz"));
+}
