@@ -71,6 +71,8 @@ pub struct RuleSettings {
     pub groups: Vec<(String, String)>,
     /// The response, if the name is one that the server generates for booting machines. No rule sets it.
     pub generated: Option<Box<tftp_boot::route::Generated>>,
+    /// The names that were tried before this file, and do not exist here. No rule sets it.
+    pub missed: Vec<FilePath>,
 }
 
 /// The result of resolving a requested name.
@@ -83,6 +85,19 @@ pub enum Resolution {
     Missing(Option<FilePath>),
     /// A rule denies the request.
     Refused,
+}
+
+impl Resolution {
+    /// Turns a fallback into a cache miss if an earlier name `is_upstream`, because the edge cache's group would serve that
+    /// file instead.
+    #[must_use]
+    pub fn unless_uncached(self, is_upstream: impl Fn(&FilePath) -> bool) -> Self {
+        let Self::File(_, terms) = &self else {
+            return self;
+        };
+        let uncached = terms.missed.iter().find(|path| is_upstream(path)).cloned();
+        uncached.map_or(self, |path| Self::Missing(Some(path)))
+    }
 }
 
 impl Names {
@@ -507,7 +522,7 @@ mod tests {
                 rule 1 (``) matches and keeps the name
                 rule 2 (`^a`) matches and keeps the name
                 the file `a` exists
-                => File(FilePath("a"), RuleSettings { block_size_max: Some(512), window_size_max: None, ignored_options: ["tsize", "tsize"], tables: None, groups: [], generated: None })
+                => File(FilePath("a"), RuleSettings { block_size_max: Some(512), window_size_max: None, ignored_options: ["tsize", "tsize"], tables: None, groups: [], generated: None, missed: [] })
             "#]],
         );
     }

@@ -217,7 +217,7 @@ impl Naming {
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> Resolution {
         let is_folded = Cell::new(false);
-        let write_only = RefCell::new(None);
+        let (write_only, missed) = (RefCell::new(None), RefCell::new(Vec::new()));
         let find = |path: &FilePath| {
             // Check before the lookup, so that the response does not reveal whether the file exists.
             if self.is_write_only(path) {
@@ -226,10 +226,14 @@ impl Naming {
             }
             let found = (virtual_file == Some(path.as_str())).then(|| path.clone());
             let found = found.or_else(|| self.find(state, path));
+            missed.borrow_mut().extend(found.is_none().then(|| path.clone()));
             let found = found.filter(|found| !self.is_write_only(found) && !declined.contains(found));
             found.inspect(|found| is_folded.set(found != path))
         };
-        let named = self.apply_rules(asked, login, &find, note);
+        let mut named = self.apply_rules(asked, login, &find, note);
+        if let Resolution::File(_, terms) = &mut named {
+            terms.missed = missed.take();
+        }
         if let Some(path) = write_only.take() {
             note(format_args!(
                 "`{path}` is write-only, so it is treated as missing even if it exists"
@@ -407,6 +411,26 @@ mod tests {
             Resolution::File(path, _) => Some(path.to_string()),
             _ => None,
         }
+    }
+
+    #[test]
+    fn edge_cache_serves_no_fallback_for_a_file_that_its_group_has() {
+        let candidates = Action::Try(["site", "host", "default"].map(str::to_owned).into());
+        let naming = Naming::new(None, Names::new(vec![rule("^menu$", candidates)]), false);
+        let asked = NameRequest {
+            name: "menu",
+            client: [192, 0, 2, 7].into(),
+            writes: false,
+        };
+        let beside = |upstream: &str| {
+            let named = naming.resolve(&state(&["default"]), asked, &mut |_| {});
+            named.unless_uncached(|path| path.as_str() == upstream)
+        };
+        assert_eq!(
+            beside("host"),
+            Resolution::Missing(FilePath::try_new("host").ok())
+        );
+        assert!(matches!(beside("other"), Resolution::File(..)));
     }
 
     #[test]
