@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Action, At, DeviceName, DeviceRecord, Edit, Inventory, ProfileName, Refusal, Target};
+use crate::{Action, At, DeviceName, DeviceRecord, Edit, Inventory, Profile, ProfileName, Refusal, Target};
 
 /// What a sheet or resource says about an assignment besides its target.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,6 +145,22 @@ impl Inventory {
             }
             _ => Ok(()),
         }
+    }
+
+    /// A device that would install at every boot if the installer `new` replaced a profile that was none. Marking the stored
+    /// version changes no boot, so it concerns no device.
+    #[must_use]
+    pub fn permanent_device(&self, name: &ProfileName, new: &Profile) -> Option<&DeviceName> {
+        let is_same = |own: &Profile| own.start == new.start && own.paths(name) == new.paths(name);
+        if self.installs(name) || self.profile(name).is_some_and(is_same) {
+            return None;
+        }
+        let target = Target::Always(name.clone());
+        let has_target =
+            |record: &DeviceRecord| record.assignment.as_ref().is_some_and(|own| own.target == target);
+        self.devices
+            .iter()
+            .find_map(|(device, record)| has_target(record).then_some(device))
     }
 
     /// Whether an order that is new to this group may have run already, and nothing in it limits the damage.

@@ -45,11 +45,18 @@ impl Adapter {
     }
 
     /// Call it before the profile is committed, so that no device gets that without the mark.
-    async fn mark(&self, name: &ProfileName, installs: bool) -> Result<(), FileError> {
-        match installs {
-            true => self.change(Change::MarkInstaller(name.clone())).await.map(drop),
-            false => Ok(()),
+    async fn mark(&self, name: &ProfileName, new: &Profile, installs: bool) -> Result<(), FileError> {
+        if !installs {
+            return Ok(());
         }
+        let permanent = |state: &TftpState| state.inventory().permanent_device(name, new).cloned();
+        if let Some(device) = self.read(false, permanent).await? {
+            return Err(FileError::Inapplicable(format!(
+                "{device} boots the profile `{name}` every time, and would then install every time: give the installer \
+                 another name, or change that device's assignment first"
+            )));
+        }
+        self.change(Change::MarkInstaller(name.clone())).await.map(drop)
     }
 
     async fn stages(&self) -> Result<Stages, FileError> {
@@ -337,7 +344,7 @@ impl Adapter {
             (input::parsed(call.name())?, input::profile(marked.profile)?);
         self.check_templates(&name, &mut profile).await?;
         let problems = self.try_profile(&name, &profile).await?;
-        self.mark(&name, marked.installs).await?;
+        self.mark(&name, &profile, marked.installs).await?;
         self.change(Change::PutProfile(name, profile)).await?;
         Ok(ProfileStored { problems })
     }

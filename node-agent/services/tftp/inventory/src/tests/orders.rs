@@ -173,6 +173,25 @@ fn unchanged_row_without_a_name_revives_no_cancelled_order() {
 }
 
 #[test]
+fn installer_replaces_no_other_profile_that_a_device_boots_every_time() {
+    let (mut group, name) = (Group::new(), "debian".parse().unwrap());
+    let stored = group.inventory.profile(&name).unwrap().clone();
+    let installer = Profile {
+        start: Start::Script("installer".to_owned()),
+        ..stored.clone()
+    };
+    assert_eq!(group.inventory.permanent_device(&name, &installer), None);
+    group.assign(port(1), always());
+    assert_eq!(
+        group.inventory.permanent_device(&name, &installer),
+        Some(&port(1))
+    );
+    assert_eq!(group.inventory.permanent_device(&name, &stored), None);
+    group.apply(Change::MarkInstaller(name.clone())).unwrap();
+    assert_eq!(group.inventory.permanent_device(&name, &installer), None);
+}
+
+#[test]
 fn profile_that_was_assigned_once_becomes_permanent_only_in_so_many_words() {
     let mut group = Group::former();
     group.import(once(), Terms::default()).unwrap();

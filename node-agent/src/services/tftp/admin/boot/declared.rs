@@ -143,7 +143,7 @@ impl Adapter {
         (profile, digest, installs): (Profile, String, bool),
         files: Vec<Wanted>,
     ) -> anyhow::Result<()> {
-        self.mark(name, installs).await?;
+        self.mark(name, &profile, installs).await?;
         self.store_loaders().await?;
         for wanted in files {
             let path = format!("{}{}", name.directory(), wanted.stored);
