@@ -39,7 +39,7 @@ pub enum Continuity {
     Diverges,
     /// The member has compacted the entries after the point, so it cannot tell.
     Compacted,
-    /// The member has yet to apply the point's entry.
+    /// The member has yet to receive or apply the point's entry.
     Pending,
 }
 
@@ -107,9 +107,9 @@ impl Node {
         };
         let own = self.member.applied.log_point();
         if point.index > own.index {
-            // A leader's log has every committed entry.
+            // Only a leader with a lease has every committed entry. One that was paused may have a successor.
             let has_index = running.wal.last().is_some_and(|last| last.index >= point.index);
-            return Ok(if has_index {
+            return Ok(if has_index || !self.lease().is_valid() {
                 Continuity::Pending
             } else {
                 Continuity::Diverges

@@ -333,6 +333,25 @@ async fn leadership_moves_on_request_and_the_old_leader_is_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_a_leader_with_a_lease_takes_a_later_entry_for_another_history() {
+    let mut group = Group::new().of_three().await;
+    let leader = group.leader().await.node.clone();
+    let later = crate::LogPoint {
+        index: u64::MAX,
+        ..Default::default()
+    };
+    let compare = || leader.continues(later).unwrap();
+    until("a lease", || compare() == crate::Continuity::Diverges).await;
+    let others = group.members.iter();
+    let others = others.filter(|(_, member)| member.node.status().node_id != leader.status().node_id);
+    for number in Vec::from_iter(others.map(|(number, _)| *number)) {
+        group.stop(number).await;
+    }
+    until("the end of the lease", || !leader.lease().is_valid()).await;
+    assert_eq!(compare(), crate::Continuity::Pending);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_quorum_serves_nothing() {
     let mut group = Group::new().of_three().await;
     let leader = group.leader().await.replica.id();
