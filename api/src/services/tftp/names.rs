@@ -109,10 +109,22 @@ impl NameRule {
         compiled.map_err(|error| format!("invalid regular expression: {error}"))
     }
 
-    /// Describes the first capture group that `to` refers to and the pattern lacks.
-    fn missing_group(&self) -> Option<String> {
+    /// Describes why the rule cannot do what it says.
+    fn flaw(&self) -> Option<String> {
+        if (self.refuse || self.users.is_some()) && self.needs_leading_slash() {
+            return Some("pattern: it protects no file, because names have no leading slash".to_owned());
+        }
         let (mut names, pattern) = (self.to.as_ref()?.iter(), self.compile().ok()?);
-        names.find_map(|to| check_groups(&to.replace("${address}", "-"), &pattern).err())
+        let missing = names.find_map(|to| check_groups(&to.replace("${address}", "-"), &pattern).err());
+        missing.map(|wrong| format!("to: {wrong}"))
+    }
+
+    fn needs_leading_slash(&self) -> bool {
+        let pattern = self.pattern.strip_prefix("(?i)").unwrap_or(&self.pattern);
+        let rest = ["^/", r"^\/"]
+            .iter()
+            .find_map(|start| pattern.strip_prefix(start));
+        rest.is_some_and(|rest| !rest.starts_with(['?', '*', '{']) && !rest.contains("|^"))
     }
 
     fn validate(&self) -> Result<(), String> {
@@ -188,11 +200,11 @@ fn check_groups(text: &str, pattern: &Regex) -> Result<(), String> {
     Ok(())
 }
 
-/// Describes the first rule whose `to` refers to a capture group that its pattern lacks. The text omits the pattern,
-/// because it becomes an alarm, which needs no token to read.
+/// Describes the first rule that cannot do what it says. The text omits the pattern, because it becomes an alarm, which
+/// needs no token to read.
 pub(super) fn flaw(rules: &[NameRule]) -> Option<String> {
     let mut rules = (1..).zip(rules);
-    rules.find_map(|(number, rule)| Some(format!("names: rule {number}: to: {}", rule.missing_group()?)))
+    rules.find_map(|(number, rule)| Some(format!("names: rule {number}: {}", rule.flaw()?)))
 }
 
 /// Checks the rules, except for a [`flaw`]; the error names the rule and what is wrong.
@@ -241,7 +253,14 @@ mod tests {
         assert_eq!(read(good), Ok(()));
         let groups = r#"[{"pattern":"(a)(?<mac>b)","to":["${1}_$2.$mac$0${address}$$x$"]}]"#;
         assert_eq!(read(groups), Ok(()));
+        let slashes = r#"[{"pattern":"^/?a","refuse":true},{"pattern":"^/a|^a","refuse":true},{"pattern":"^/","to":[""]}]"#;
+        assert_eq!(read(slashes), Ok(()));
         for (json, part) in [
+            (r#"[{"pattern":"^/keys/","refuse":true}]"#, "no leading slash"),
+            (
+                r#"[{"pattern":"(?i)^\\/(a|b)","users":["a"]}]"#,
+                "no leading slash",
+            ),
             (
                 r#"[{},{"pattern":"(a"}]"#,
                 "rule 2 (`(a`): invalid regular expression",
