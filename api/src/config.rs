@@ -131,8 +131,8 @@ settings! {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         [machine]
         pub accepts_backup: bool,
-        /// If this member bootstraps the group, download the backup to restore from this archive. The backup is stored at
-        /// `restoreFrom` until the group exists.
+        /// If this member bootstraps the group, download the backup to restore from this archive. The backup is stored
+        /// beside `restoreFrom` until the group exists.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         [machine]
         pub restore_archived: Option<ArchivedBackup>,
@@ -204,6 +204,17 @@ impl MemberConfig {
             continuous_backup: None,
             service,
         }
+    }
+
+    /// The file from which this member restores the group, if it bootstraps it. A download gets a name of its own,
+    /// because the member replaces and deletes it, and `restoreFrom` may name somebody's backup.
+    #[must_use]
+    pub fn file_to_restore(&self) -> Option<PathBuf> {
+        let mut file = self.restore_from.clone()?;
+        if self.restore_archived.is_some() {
+            file.as_mut_os_string().push(".download");
+        }
+        Some(file)
     }
 
     /// Where this member runs. `local` marks its members with `exitWithStdin`, so that they also end when it does.

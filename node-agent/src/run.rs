@@ -362,7 +362,7 @@ fn admin_of(
         devices: started.devices.clone(),
         handlers: started.handlers.clone(),
         archived,
-        sent_backup: own.restore_from.clone().filter(|_| own.accepts_backup),
+        sent_backup: own.file_to_restore().filter(|_| own.accepts_backup),
         read_backup: backup::read,
         discovery: background.discovery(),
         config: Some(started.config.clone()),

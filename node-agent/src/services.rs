@@ -248,8 +248,8 @@ fn node_options(config: &MemberConfig, timing: Timing) -> NodeOptions {
             server_name: tls.server_name.clone(),
             optional: tls.optional,
         }),
-        restore: config.restore_from.as_ref().map(|file| replication::RestoreFrom {
-            file: file.clone(),
+        restore: config.file_to_restore().map(|file| replication::RestoreFrom {
+            file,
             service: config.service.kind().name().to_owned(),
             read: backup::read,
         }),

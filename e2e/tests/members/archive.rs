@@ -276,9 +276,17 @@ fn same_command_bootstraps_machines_on_the_first_day_and_restores_them_after_a_d
         machines.at(leader).cli(&backup)?;
 
         machines.reset()?;
+        let restored = [1, 2, 3].map(|number| machines.data(number).join("restored"));
+        for dir in &restored {
+            fs::create_dir_all(dir)?;
+            fs::write(dir.join("backup"), "somebody's file")?;
+        }
         let leader = start(machines)?;
         machines.serves(leader, "kernel", b"precious")?;
-        assert_eq!(fs::read_dir(machines.data(1).join("restored"))?.count(), 0);
+        for dir in &restored {
+            assert_eq!(fs::read_to_string(dir.join("backup"))?, "somebody's file");
+            assert_eq!(fs::read_dir(dir)?.count(), 1);
+        }
         machines.at(leader).cli(&backup).map(drop)
     })
 }

@@ -41,7 +41,7 @@ pub(super) fn prepare(
             .map(|from| backup::archive_id(&from.archive)),
     };
     let origin = Origin::open(&config.data_dir, request);
-    let source = args.selection(config)?.zip(config.restore_from.clone());
+    let source = args.selection(config)?.zip(config.file_to_restore());
     let archived = source.map(|(selection, file)| Arc::new(Archived::new(selection, file, has_seeds)));
     if let Some(archived) = &archived {
         node.fetch_backup_with(archived.clone());
