@@ -11,7 +11,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::transport::proto::AppendRequest;
 
-/// The longest delay of a commit notice or a batch. It must span several commits of a single client, or it saves nothing.
+/// The longest wait for a batch, and for the entry that carries a commit notice. It must span several commits of a single
+/// client, or it saves nothing.
 const DELAY_MAX: Duration = Duration::from_millis(8);
 /// A burst starts after this many requests with entries, each within [`BURST_GAP_MAX`] of the one before.
 const BURST_MIN: usize = 16;
