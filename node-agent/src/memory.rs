@@ -12,8 +12,10 @@ const PACE: Duration = Duration::from_secs(15);
 /// the member's threads for too long, and would free a smaller share of it.
 const RESIDENT_BYTES_MAX: u64 = 512 << 20;
 
-/// Periodically returns freed memory to the operating system, as long as the Raft log keeps growing. Runs forever.
+/// Returns large blocks to the operating system at once, and other freed memory periodically, as long as the Raft log keeps
+/// growing. Runs forever.
 pub(crate) async fn give_back(node: Node) {
+    heap::give_large_blocks_back();
     let mut seen = 0;
     loop {
         tokio::time::sleep(PACE).await;

@@ -13,13 +13,14 @@ pub fn give_back() {
     }
 }
 
-/// Makes each freed block of 256 KiB or more go back at once. glibc otherwise keeps blocks of up to 32 MiB for the thread
-/// that allocated them, so that each thread would hold a memory budget of its own. Does nothing without glibc.
+/// Makes each freed block of 260 KiB or more go back at once. glibc otherwise keeps blocks of up to 32 MiB for the thread
+/// that allocated them, so that each thread would hold a memory budget of its own. The limit is just above a file's
+/// chunk of 256 KiB, whose reuse saves page faults. Does nothing without glibc.
 pub fn give_large_blocks_back() {
     #[cfg(target_env = "gnu")]
     // SAFETY: `mallopt` takes no pointer, and glibc changes these two thresholds itself while other threads allocate.
     unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 256 << 10);
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 260 << 10);
         libc::mallopt(libc::M_TRIM_THRESHOLD, 1 << 20);
     }
 }

@@ -56,7 +56,6 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         .register(Box::new(gauges))
         .context("registering metrics")?;
     let (state, member_address, limits) = (replica.clone(), kv.member_listen, live.clone());
-    heap::give_large_blocks_back();
     let served = serve(Kv::serve_with(options, live, replica.clone(), member.until));
     let (running, checked) = (shown.clone(), check_access_files(config.clone(), shown.clone()));
     let started = Started {
