@@ -207,7 +207,7 @@ impl MemberConfig {
     }
 
     /// The file from which this member restores the group, if it bootstraps it. A download gets a name of its own,
-    /// because the member replaces and deletes it, and `restoreFrom` may name somebody's backup.
+    /// because the member replaces and deletes it, and `restoreFrom` may name a user's own backup.
     #[must_use]
     pub fn file_to_restore(&self) -> Option<PathBuf> {
         let mut file = self.restore_from.clone()?;

@@ -279,12 +279,12 @@ fn same_command_bootstraps_machines_on_the_first_day_and_restores_them_after_a_d
         let restored = [1, 2, 3].map(|number| machines.data(number).join("restored"));
         for dir in &restored {
             fs::create_dir_all(dir)?;
-            fs::write(dir.join("backup"), "somebody's file")?;
+            fs::write(dir.join("backup"), "an older backup")?;
         }
         let leader = start(machines)?;
         machines.serves(leader, "kernel", b"precious")?;
         for dir in &restored {
-            assert_eq!(fs::read_to_string(dir.join("backup"))?, "somebody's file");
+            assert_eq!(fs::read_to_string(dir.join("backup"))?, "an older backup");
             assert_eq!(fs::read_dir(dir)?.count(), 1);
         }
         machines.at(leader).cli(&backup).map(drop)
