@@ -289,6 +289,18 @@ fn every_way_of_saving_a_table_gives_the_same_file() {
 }
 
 #[test]
+fn sheet_is_refused_if_it_ends_in_the_middle_of_a_row() {
+    let read =
+        |text: &str| sheet_rows(format!("name,disk,note\n{text}").into_bytes()).map(|(_, rows)| rows.len());
+    assert!(read("a,sda,x\nb,sd").unwrap_err().contains("middle of line 3"));
+    let table = fault("p.csv", b"mac,line,name\n0004f2aabbcc,11");
+    assert!(matches!(table, Some((Severity::Flawed, why)) if why.contains("middle of line 2")));
+    for whole in ["a,sda,x\nb,sdb\n", "a,sda,x\nb,sdb,", "a,sda\nb,sdb"] {
+        assert_eq!(read(whole), Ok(2), "{whole}");
+    }
+}
+
+#[test]
 fn faulty_table_names_its_cause() {
     use Severity::{Broken, Flawed};
     let cases: [(&str, &[u8], Severity, &str); 13] = [

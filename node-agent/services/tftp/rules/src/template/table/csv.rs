@@ -13,6 +13,8 @@ pub(super) struct Record {
     pub(super) line: usize,
     /// Without quotes, and without whitespace outside them.
     pub(super) cells: Vec<String>,
+    /// Whether the file ends in the middle of this row: it has no line ending, and fewer cells than the row before it.
+    pub(super) is_truncated: bool,
 }
 
 /// Yields the records that have any text, and ends after an error.
@@ -20,6 +22,8 @@ pub(super) struct Records<'a> {
     rest: &'a str,
     separator: char,
     line: usize,
+    /// The number of cells in the row that was yielded last.
+    width: usize,
 }
 
 impl<'a> Records<'a> {
@@ -29,6 +33,7 @@ impl<'a> Records<'a> {
             rest: text,
             separator,
             line,
+            width: 0,
         }
     }
 
@@ -45,6 +50,7 @@ impl<'a> Records<'a> {
                 .split(self.separator)
                 .map(|cell| cell.trim().to_owned())
                 .collect(),
+            is_truncated: false,
         };
         (self.rest, self.line) = (&self.rest[end + 1..], self.line + 1);
         Some(record)
@@ -59,10 +65,15 @@ impl<'a> Records<'a> {
             self.rest = rest;
             cells.push(self.cell()?);
         }
+        let is_truncated = self.rest.is_empty() && cells.len() < self.width;
         let rest = self.rest.strip_prefix('\r').unwrap_or(self.rest);
         self.rest = rest.strip_prefix('\n').unwrap_or(rest);
         self.line += 1;
-        Ok(Record { line, cells })
+        Ok(Record {
+            line,
+            cells,
+            is_truncated,
+        })
     }
 
     fn cell(&mut self) -> Result<String, String> {
@@ -110,7 +121,10 @@ impl Iterator for Records<'_> {
         while !self.rest.is_empty() {
             match self.record() {
                 Ok(record) if record.cells.iter().all(|cell| cell.trim().is_empty()) => {}
-                Ok(record) => return Some(Ok(record)),
+                Ok(record) => {
+                    self.width = record.cells.len();
+                    return Some(Ok(record));
+                }
                 Err(reason) => {
                     self.rest = "";
                     return Some(Err(reason));

@@ -63,6 +63,7 @@ pub(super) fn parse(text: &str, misses: &Misses) -> Result<(Value, Option<String
     for record in records {
         let record = record?;
         let (line, values) = (record.line, layout.values(&record)?);
+        flaw = flaw.or_else(|| truncation(&record));
         let macs = layout.macs.iter().map(|column| cell(&record, *column));
         let mut macs = macs.filter(|text| !text.is_empty());
         let first = layout.macs.is_empty().then(|| cell(&record, 0));
@@ -115,7 +116,9 @@ pub(super) fn rows(text: &str) -> Result<SheetRows, String> {
     for record in records {
         let record = record?;
         if record.line > layout.header.line {
-            layout.flawed_cell(&record).map_or(Ok(()), Err)?;
+            truncation(&record)
+                .or_else(|| layout.flawed_cell(&record))
+                .map_or(Ok(()), Err)?;
             rows.push((record.line, named(&record)?));
         }
     }
@@ -262,6 +265,15 @@ impl Layout {
             Some(format!("line {line}: the column `{name}` has {what}"))
         })
     }
+}
+
+fn truncation(record: &Record) -> Option<String> {
+    let line = record.line;
+    record.is_truncated.then(|| {
+        format!(
+            "the file ends in the middle of line {line}: copy it again, or end that line with a line break"
+        )
+    })
 }
 
 fn columns_named(header: &Record, names: &[&str]) -> Vec<usize> {
