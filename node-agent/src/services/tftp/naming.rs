@@ -41,7 +41,7 @@ pub(super) fn naming(
     let users = users.transpose().map_err(|reason| anyhow!(reason))?;
     let mut naming = Naming::new(map_file, names, tftp.ignore_case).with_users(users);
     naming.web = tftp.http.as_ref().map(|http| WebPort {
-        port: http.listen.port(),
+        listen: http.listen,
         has_tls: http.tls.is_some(),
     });
     let uploads = tftp.uploads.iter();

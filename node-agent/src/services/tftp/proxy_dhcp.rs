@@ -63,6 +63,6 @@ fn options(config: &MemberConfig) -> Option<ProxyDhcpOptions> {
             false => ServerAddress::Virtual(virtual_ips),
         },
         tftp_port: tftp.listen.port(),
-        http_port: plain_http.map(|http| http.listen.port()),
+        http: plain_http.map(|http| http.listen),
     })
 }

@@ -33,7 +33,7 @@ pub mod variables;
 pub use offer::{Offer, Platform, Standing};
 pub use tftp_inventory as inventory;
 pub use tftp_inventory::{DEVICES, Device, Identity, InvalidDevice, Mac, PROFILES, ProfileName};
-pub use url::{Boot, Ticket, identity_in, is_confirmation};
+pub use url::{Boot, Ticket, identity_in, is_confirmation, web_address};
 
 /// The prefix of all boot files.
 pub const ROOT: &str = "quorate-boot/";

@@ -1,6 +1,7 @@
 //! The parts of the names that machines request. Pure.
 
 use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 
 use tftp_inventory::{Confirmation, Identity};
 
@@ -22,6 +23,16 @@ pub struct Ticket {
     pub generation: u64,
     /// A random number that also names the profile: see `ProfileName::nonce`.
     pub nonce: u64,
+}
+
+/// The address of the HTTP port that `listen`s there, for a machine that has reached the group at `server`. A port on the
+/// loopback interface is behind a reverse proxy, which is assumed to have `server`.
+#[must_use]
+pub const fn web_address(listen: SocketAddr, server: IpAddr) -> SocketAddr {
+    match listen.ip().is_unspecified() || listen.ip().is_loopback() {
+        true => SocketAddr::new(server, listen.port()),
+        false => listen,
+    }
 }
 
 impl Boot {

@@ -10,7 +10,7 @@ mod udp;
 
 use std::convert::Infallible;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -54,8 +54,8 @@ pub struct ProxyDhcpOptions {
     pub address: ServerAddress,
     /// The port of the TFTP server. Any port but 69 raises an alarm, because firmware cannot use it.
     pub tftp_port: u16,
-    /// The port for plain HTTP, if there is one.
-    pub http_port: Option<u16>,
+    /// Where plain HTTP listens, if it does.
+    pub http: Option<SocketAddr>,
 }
 
 /// Tells network boot clients where to boot from. It never hands out an IP address.
@@ -165,7 +165,7 @@ impl ProxyDhcp {
         };
         let server = Server {
             address,
-            http_port: options.http_port,
+            http: options.http,
         };
         let answered = self.admit(&request, options).and_then(|decision| {
             request.client = decision.client;

@@ -3,11 +3,11 @@
 //! A proxy tells network boot clients where to boot from, and leaves addresses to the site's DHCP server. It keeps no
 //! state, so any member can answer any step.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use dhcproto::Encodable as _;
 use dhcproto::v4::{DhcpOption, HType, Message, MessageType, Opcode, OptionCode, UnknownOption, borrowed};
-use tftp_boot::{Identity, Mac, Platform};
+use tftp_boot::{Identity, Mac, Platform, web_address};
 use uuid::Uuid;
 
 /// The port of DHCP servers and relays (RFC 2131 §4.1).
@@ -79,8 +79,8 @@ impl Client {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Server {
     pub(crate) address: Ipv4Addr,
-    /// The port for plain HTTP, if the group has one.
-    pub(crate) http_port: Option<u16>,
+    /// Where plain HTTP listens, if it does.
+    pub(crate) http: Option<SocketAddr>,
 }
 
 /// A network boot client's DISCOVER on [`SERVER_PORT`], or its REQUEST on [`PROXY_PORT`].
@@ -138,7 +138,9 @@ impl<'a> BootRequest<'a> {
     /// Encodes the OFFER or ACK of the group's `file`. The error tells the administrator why this client cannot boot.
     pub(crate) fn respond(&self, server: Server, file: &str) -> Result<Vec<u8>, String> {
         let address = server.address;
-        let http = server.http_port.map(|port| format!("http://{address}:{port}/"));
+        let http = server
+            .http
+            .map(|listen| format!("http://{}/", web_address(listen, address.into())));
         let vendor = |options: &[u8]| Some(DhcpOption::VendorExtensions(options.to_vec()));
         let (file, extra) = match self.client {
             Client::Pxe(Platform::Bios) => (file.to_owned(), vendor(LOAD_FILE)),

@@ -41,8 +41,8 @@ pub enum BootFault {
 /// The group's HTTP port, which profiles name in their URLs.
 #[derive(Debug, Clone, Copy)]
 pub struct WebPort {
-    /// The TCP port.
-    pub port: u16,
+    /// Where it listens.
+    pub listen: SocketAddr,
     /// Whether it speaks TLS.
     pub has_tls: bool,
 }
@@ -227,13 +227,19 @@ impl Naming {
     /// The URL of the group's files, at the address that the machine has used. It prefers HTTP, which installers read.
     fn server_url(&self, request: &TemplateRequest) -> String {
         let server = request.server.unwrap_or(IpAddr::from([0; 4]));
-        let (scheme, port, usual) = match self.web {
-            Some(WebPort { port, has_tls: true }) if !request.host.is_empty() => ("https", port, 443),
-            Some(WebPort { port, has_tls: false }) => ("http", port, 80),
+        let (scheme, listen, usual) = match self.web {
+            Some(WebPort {
+                listen,
+                has_tls: true,
+            }) if !request.host.is_empty() => ("https", listen, 443),
+            Some(WebPort {
+                listen,
+                has_tls: false,
+            }) => ("http", listen, 80),
             // The certificate rarely names an IP address.
-            Some(_) | None => ("tftp", 0, 0),
+            Some(_) | None => ("tftp", SocketAddr::new(server, 0), 0),
         };
-        let address = SocketAddr::new(server, port).to_string();
+        let address = tftp_boot::web_address(listen, server).to_string();
         let host = match request.host.as_str() {
             "" => address.strip_suffix(&format!(":{usual}")).unwrap_or(&address),
             host => host,

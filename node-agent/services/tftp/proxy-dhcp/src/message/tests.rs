@@ -6,7 +6,7 @@ use super::*;
 const PC: [u8; 6] = [0x52, 0x54, 0, 1, 2, 3];
 const SERVER: Server = Server {
     address: Ipv4Addr::new(10, 0, 0, 100),
-    http_port: Some(80),
+    http: Some(SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 80))),
 };
 
 /// A BOOTREQUEST (RFC 2131 §2) with these options.
@@ -85,8 +85,9 @@ fn describe(request: &[u8], port: u16, server: Server) -> String {
 fn each_kind_of_client_gets_its_own_answer() {
     let ipxe = |features: &[u8]| discover(PC, "PXEClient", 0, &[(77, b"iPXE"), (175, features)]);
     let request = |architecture| message(PC, &[(53, &[3]), (60, b"PXEClient"), (93, &[0, architecture])]);
-    let no_http = Server {
-        http_port: None,
+    let no_http = Server { http: None, ..SERVER };
+    let own_http = Server {
+        http: "10.0.0.1:8080".parse().ok(),
         ..SERVER
     };
     let cases = [
@@ -101,6 +102,12 @@ fn each_kind_of_client_gets_its_own_answer() {
         ("arm64 again", request(11), 4011, SERVER),
         ("HTTP", discover(PC, "HTTPClient:Arch", 16, &[]), 67, SERVER),
         ("arm64 HTTP", discover(PC, "HTTPClient", 19, &[]), 67, SERVER),
+        (
+            "HTTP elsewhere",
+            discover(PC, "HTTPClient", 16, &[]),
+            67,
+            own_http,
+        ),
         ("HTTP is off", discover(PC, "HTTPClient", 16, &[]), 67, no_http),
         ("iPXE", ipxe(b"\x13\x01\x01\x18\x01\x01"), 67, SERVER),
         ("iPXE without HTTP", ipxe(b"\x24\x01\x01"), 67, SERVER),
@@ -124,6 +131,7 @@ fn each_kind_of_client_gets_its_own_answer() {
         arm64 again: [quorate-boot/loaders/arm64.efi] 53=\x05 60=PXEClient
         HTTP: [http://10.0.0.100:80/quorate-boot/loaders/x86_64.efi] 53=\x02 60=HTTPClient
         arm64 HTTP: [http://10.0.0.100:80/quorate-boot/loaders/arm64.efi] 53=\x02 60=HTTPClient
+        HTTP elsewhere: [http://10.0.0.1:8080/quorate-boot/loaders/x86_64.efi] 53=\x02 60=HTTPClient
         HTTP is off: UEFI HTTP boot needs the option `http`, without TLS
         iPXE: [tftp://10.0.0.100/quorate-boot/start.ipxe] 53=\x02 60=PXEClient 175=\x01\x01\x01 210=http://10.0.0.100:80/quorate-boot/
         iPXE without HTTP: [tftp://10.0.0.100/quorate-boot/start.ipxe] 53=\x02 60=PXEClient 175=\x01\x01\x01
