@@ -6,7 +6,7 @@ use operator_api::config::group::GroupConfig;
 use operator_api::config::read_rules::ReadRules;
 use serde::{Deserialize, Serialize};
 
-use crate::effects::restricts_access;
+use crate::effects::{READ_RULES, restricts_access};
 use crate::writers::Writers;
 
 /// The content of one version.
@@ -60,10 +60,16 @@ pub(super) struct Tokens {
 }
 
 impl Version {
-    /// Whether backups and edge caches get this version. They do without one that only repeats the members' files and
+    /// Whether all backups and edge caches get this version. They can do without one that only repeats the members' files and
     /// protects nothing, so that they need neither the group's secret nor its options.
     pub(super) fn is_exported(&self) -> bool {
         !self.writers.are_all_files() || self.restricts_access()
+    }
+
+    /// Whether it decides which file a name gives. An edge cache must then give the same.
+    pub(super) fn has_read_rules(&self) -> bool {
+        let mut options = self.config.iter().flat_map(|config| config.options.keys());
+        options.any(|option| READ_RULES.contains(&option.as_str()))
     }
 
     pub(super) fn restricts_access(&self) -> bool {

@@ -16,6 +16,15 @@ fn rewrite_rule_of_a_cache_opens_no_refused_file() -> anyhow::Result<()> {
 }
 
 #[test]
+fn cache_without_rules_follows_the_rewrites_in_the_members_files() -> anyhow::Result<()> {
+    on_three(rule("menu"), |machines| {
+        machines.put(1, "menu", b"menu")?;
+        start_cache(machines, Setup::tftp())?;
+        machines.await_served(CACHE, "default", b"menu")
+    })
+}
+
+#[test]
 fn dead_cache_degrades_the_group_across_restarts_until_it_is_forgotten() -> anyhow::Result<()> {
     on_three(rule("old"), |machines| {
         machines.block(CACHE, "udp dport 69")?;
