@@ -6,7 +6,7 @@ use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError, Response};
 use anyhow::Context;
 use futures::StreamExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::BoxStream;
 use jiff::Timestamp;
 use operator_api::MemberStatus;
@@ -100,17 +100,22 @@ impl SourceMembers {
         };
         let group = group_of(&status).context("the leader's status has no group ID")?;
         // Followers come first, because encoding the state slows down the member that does it.
-        let members = status.detail.map(|detail| detail.members).unwrap_or_default();
-        let (mut others, own): (Vec<_>, Vec<_>) = members
-            .into_iter()
-            .map(|member| member.admin_address)
-            .partition(|address| *address != status.admin_address);
-        others.extend(own);
+        let ranked = status
+            .detail
+            .iter()
+            .flat_map(|detail| &detail.members)
+            .map(async |member| {
+                let client = leader.client_at(&member.admin_address);
+                let is_last = client.status().await.map_or(true, |own| is_witness(&own));
+                ((is_last, member.admin_address == status.admin_address), client)
+            });
+        let mut members = join_all(ranked).await;
+        members.sort_by_key(|(rank, _)| *rank);
         Ok(Self {
             service: status.service,
             group,
             timeline: None,
-            members: others.iter().map(|address| leader.client_at(address)).collect(),
+            members: members.into_iter().map(|(_, client)| client).collect(),
             end: LogEnd::Committed(status.commit_index),
             local: None,
         })
@@ -127,7 +132,7 @@ impl SourceMembers {
                 members.push((status, group, client));
             }
         }
-        members.sort_by_key(|(status, ..)| std::cmp::Reverse(status.applied_index));
+        members.sort_by_key(|(status, ..)| (std::cmp::Reverse(status.applied_index), is_witness(status)));
         let Some((furthest, group, _)) = members.first() else {
             return Err(why.context("no member of a group responds"));
         };
@@ -203,6 +208,11 @@ impl SourceMembers {
 fn group_of(status: &MemberStatus) -> Option<Uuid> {
     let group = status.detail.as_ref()?.group_id.as_ref()?;
     group.parse().ok().filter(|_| status.role != Role::Cache)
+}
+
+/// A witness serves no client, so its backup does not say that a client CA has closed the data.
+fn is_witness(status: &MemberStatus) -> bool {
+    status.detail.as_ref().is_some_and(|detail| detail.witness)
 }
 
 fn chunks(response: Response) -> ChunkStream {

@@ -155,16 +155,23 @@ fn store_that_required_certificates_is_restored_only_with_a_client_ca() -> anyho
     let tls = json!({"certFile": "/var/lib/quorate/crt", "keyFile": "/var/lib/quorate/key"});
     let open = || Setup::kv().options(json!({"tls": tls}));
     let closed = || Setup::kv().options(json!({"tls": tls, "clientCaFile": tls["certFile"]}));
-    on_three(Setup::kv(), |machines| {
+    on_three(Setup::kv().witness(), |machines| {
         let pair = rcgen::generate_simple_self_signed(["store".to_owned()])?;
         machines.kill_all(ALL);
         for number in ALL {
             machines.write_file(number, "crt", pair.cert.pem())?;
             machines.write_file(number, "key", pair.signing_key.serialize_pem())?;
-            machines.configure(number, &file(closed()))?;
+            let setup = if number == 3 { Setup::kv() } else { closed() };
+            machines.configure(number, &setup.witness().virtual_ip().file(number))?;
             machines.start_configured(number)?;
         }
+        // The only follower is then the witness, which has no client CA.
         machines.await_whole()?;
+        machines.kill(2);
+        eventually("the first machine leads", DEADLINE, || {
+            ensure!(machines.leader(&[1, 3], 3)? == 1);
+            Ok(())
+        })?;
         back_up(machines)?;
         restore(machines, open())?;
         machines.await_log(1, "would lack service.clientCaFile")?;
