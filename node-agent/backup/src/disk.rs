@@ -80,10 +80,34 @@ pub(super) fn remove_partials_of(file: &Path) {
 fn create_dirs(dir: &Path) -> io::Result<()> {
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
     let missing: Vec<_> = dir.ancestors().take_while(is_missing).collect();
+    if let Some(existing) = missing.last().map(|first| parent(first)) {
+        let table = |path| fs::read_to_string(path).unwrap_or_default();
+        let (listed, mounted) = (table("/etc/fstab"), table("/proc/self/mounts"));
+        if let Some(point) = unmounted(&existing.canonicalize()?, &listed, &mounted) {
+            return Err(io::Error::other(format!(
+                "{point} is in /etc/fstab, but not mounted: mount it, or create the directory yourself"
+            )));
+        }
+    }
     fs::create_dir_all(dir)?;
     missing
         .into_iter()
         .try_for_each(|dir| sync_parent(dir, Fsync::IfSupported))
+}
+
+/// The mount point above `dir` that the table `listed` has and `mounted` lacks. Both have the format of fstab(5). A backup
+/// there would be on the machine's own disk, and hidden once the share is back.
+fn unmounted(dir: &Path, listed: &str, mounted: &str) -> Option<String> {
+    let points = |table: &str| {
+        let entries = table.lines().filter(|line| !line.trim_start().starts_with('#'));
+        let points = entries.filter_map(|line| line.split_whitespace().nth(1));
+        let points = points.map(|point| point.replace(r"\040", " "));
+        points
+            .filter(|point| dir.starts_with(point))
+            .max_by_key(|point| Path::new(point).components().count())
+    };
+    let (wanted, present) = points(listed).zip(points(mounted))?;
+    (!Path::new(&present).starts_with(&wanted)).then_some(wanted)
 }
 
 /// File name suffix of temporary files.
@@ -118,5 +142,21 @@ mod tests {
         let mut left = list(dir.path()).unwrap();
         left.sort();
         assert_eq!(left, kept);
+    }
+
+    #[test]
+    fn directory_is_not_created_below_a_share_that_is_not_mounted() {
+        let listed = "/dev/a / ext4\n# nas:/old /srv nfs\nnas:/b\t/mnt/my\\040nas/ nfs defaults 0 0\n";
+        let find = |dir: &str, mounted: &str| unmounted(Path::new(dir), listed, mounted);
+        let root = "/dev/a / ext4 rw 0 0\n";
+        assert_eq!(find("/mnt/my nas/boot", root).as_deref(), Some("/mnt/my nas/"));
+        assert_eq!(
+            find(
+                "/mnt/my nas",
+                &format!("{root}nas:/b /mnt/my\\040nas nfs rw 0 0\n")
+            ),
+            None
+        );
+        assert_eq!(find("/mnt/my nas2", root).or(find("/srv", root)), None);
     }
 }
