@@ -49,7 +49,12 @@ pub struct Args {
 
 impl Args {
     async fn service(&self) -> anyhow::Result<ServiceKind> {
-        self.target.service_or(ServiceKind::Kv).await
+        let service = self.target.service_or(ServiceKind::Kv).await?;
+        // A scheduled job would put a restored drill into the original's archive, as its successor.
+        if self.target.admin().is_none() && self.target.dir().is_none() {
+            crate::group::expect_no_local_rival(service)?;
+        }
+        Ok(service)
     }
 }
 

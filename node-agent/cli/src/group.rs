@@ -177,6 +177,26 @@ pub fn find(dir: Option<&Path>, service: ServiceKind) -> anyhow::Result<(PathBuf
     })
 }
 
+/// Fails if [`find`] would choose a local group although this machine has a member of `service`.
+pub(crate) fn expect_no_local_rival(service: ServiceKind) -> anyhow::Result<()> {
+    expect_no_rival_in(&pointer_dir(), Path::new(MACHINE_DIR), service)
+}
+
+fn expect_no_rival_in(pointers: &Path, machine: &Path, service: ServiceKind) -> anyhow::Result<()> {
+    let has_service = |dir: &PathBuf| {
+        GroupDescription::read(dir).is_ok_and(|group| group.members.iter().any(|own| own.service == service))
+    };
+    let dirs = Vec::from_iter(known_in(pointers, machine).into_iter().filter(has_service));
+    match dirs.first().zip(dirs.iter().find(|dir| dir.starts_with(machine))) {
+        Some((local, member)) if local != member => anyhow::bail!(
+            "a local {service} group runs beside this machine's member: add --dir {} or --dir {}",
+            member.display(),
+            local.display()
+        ),
+        _ => Ok(()),
+    }
+}
+
 fn find_among(
     dirs: Vec<PathBuf>,
     service: ServiceKind,
@@ -424,6 +444,22 @@ mod tests {
             write_json(&pointer(base.path(), process), &Pointer { dir }).unwrap();
         }
         assert_eq!(known_in(base.path(), &machine), [member, killed]);
+    }
+
+    #[test]
+    fn running_local_group_beside_a_member_of_its_service_is_ambiguous() {
+        let base = tempfile::tempdir().unwrap();
+        let (drill, machine) = (base.path().join("drill"), base.path().join("machine"));
+        let check = || expect_no_rival_in(base.path(), &machine, ServiceKind::Kv);
+        for dir in [&drill, &machine.join("kv")] {
+            fs::create_dir_all(dir).unwrap();
+            describe(dir, ServiceKind::Kv);
+        }
+        check().unwrap();
+        announce_in(base.path(), &drill).unwrap();
+        assert!(check().unwrap_err().to_string().contains("machine/kv or --dir"));
+        describe(&drill, ServiceKind::Tftp);
+        check().unwrap();
     }
 
     #[test]
