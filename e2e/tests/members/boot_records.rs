@@ -119,6 +119,19 @@ fn installer_that_is_assigned_without_once_at_a_terminal_needs_a_yes() -> anyhow
 }
 
 #[test]
+fn boot_with_once_replaces_no_profile_that_another_device_boots_every_time() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        let boot = "boot /var/lib/quorate/linux --profile live --cmdline";
+        machines.cli(&format!("{boot} live --device web1"))?;
+        let refused = format!("{boot} install --once --device web2");
+        machines.cli_says(&refused, 1, "web1 boots the profile `live` every time")?;
+        machines
+            .cli(&format!("{boot} install --once --device web1"))
+            .map(drop)
+    })
+}
+
+#[test]
 fn profile_that_would_break_a_running_installation_is_refused() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         machines.cli("profiles assign local web1")?;

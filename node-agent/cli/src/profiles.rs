@@ -168,6 +168,20 @@ pub(crate) async fn assign(
     warn_of_proxy_dhcp(leader, devices.iter().any(needs_answer_all)).await
 }
 
+/// Whether a device boots this profile every time, apart from the `reassigned` ones.
+pub(crate) async fn is_permanent(
+    leader: &Leader,
+    profile: &str,
+    reassigned: &[DeviceName],
+) -> anyhow::Result<bool> {
+    let mut devices = devices::list(leader, Selection::All).await?;
+    for name in reassigned.iter().map(DeviceName::to_string) {
+        devices.retain(|device| device.name != name && !device.identifiers.contains(&name));
+    }
+    let mut assignments = devices.iter().filter_map(|device| device.assignment.as_ref());
+    Ok(assignments.any(|own| own.profile == profile && !own.once))
+}
+
 /// Asks before a profile that installs is assigned permanently, which is what a forgotten `--once` does.
 async fn confirm_every_boot(leader: &Leader, name: &str) -> anyhow::Result<()> {
     // `local` and stored scripts have no record, and the assignment reports any other error.
