@@ -119,6 +119,28 @@ fn installer_that_is_assigned_without_once_at_a_terminal_needs_a_yes() -> anyhow
 }
 
 #[test]
+fn removed_kernel_of_an_assigned_profile_degrades_the_group_until_no_device_needs_it() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        let files = machines.cli("files ls")?;
+        let kernel = files.split_whitespace().find(|word| word.ends_with("-linux"));
+        machines.cli(&format!("files rm {}", kernel.context("it is not stored")?))?;
+        let await_alarm = |is_expected: bool| {
+            eventually("the alarm follows the assignments", DEADLINE, || {
+                let (_, said) = machines.cli_outcome("status")?;
+                ensure!(
+                    said.contains("cannot boot the profile `debian`") == is_expected,
+                    "{said}"
+                );
+                Ok(())
+            })
+        };
+        await_alarm(true)?;
+        machines.cli("profiles assign local web1 web2")?;
+        await_alarm(false)
+    })
+}
+
+#[test]
 fn boot_with_once_replaces_no_profile_that_another_device_boots_every_time() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         let boot = "boot /var/lib/quorate/linux --profile live --cmdline";

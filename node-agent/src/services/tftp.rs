@@ -81,7 +81,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         sources.control(),
         cache.is_some(),
     );
-    let migration = migrate(&files, &replica, cache.is_some());
+    let upkeep = keep_boot_records(&files, &replica, cache.is_some());
     let started = Started {
         node,
         config: live,
@@ -92,7 +92,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
             tokio::select! {
                 ended = async { tokio::try_join!(serve(service), web).map(drop) } => ended,
                 never = sources.run() => match never {},
-                never = migration => match never {},
+                never = upkeep => match never {},
             }
         }),
         client_address: client_address.to_string(),
@@ -110,12 +110,18 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     }
 }
 
-/// Migrates the boot scripts of earlier releases. An edge cache gets the result from its group.
-fn migrate(files: &Files, replica: &Replica<TftpState>, is_cache: bool) -> BoxFuture<'static, Infallible> {
-    match is_cache {
-        true => Box::pin(std::future::pending()),
-        false => Box::pin(tftp::boot::migrate::run(files.clone(), replica.clone())),
+/// Migrates the boot scripts of earlier releases, and reports profiles that lack a file. An edge cache leaves both to its group.
+fn keep_boot_records(
+    files: &Files,
+    replica: &Replica<TftpState>,
+    is_cache: bool,
+) -> BoxFuture<'static, Infallible> {
+    if is_cache {
+        return Box::pin(std::future::pending());
     }
+    let migration = tftp::boot::migrate::run(files.clone(), replica.clone());
+    let alarm = tftp::boot::missing::report(replica.clone());
+    Box::pin(async { tokio::join!(migration, alarm).0 })
 }
 
 /// Starts the node, and lets the effects of a change count the files of a source.

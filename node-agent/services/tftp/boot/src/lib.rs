@@ -1,4 +1,4 @@
-//! What booting machines request, and the scripts that they get. Pure, except for [`migrate`].
+//! What booting machines request, and the scripts that they get. Pure, except for [`migrate`] and [`missing`].
 //!
 //! The server generates the scripts from the records in `tftp-inventory`. These are the names below `quorate-boot/`:
 //!
@@ -23,6 +23,7 @@ pub mod content;
 pub mod grub;
 pub mod history;
 pub mod migrate;
+pub mod missing;
 mod offer;
 pub mod route;
 pub mod script;

@@ -139,7 +139,8 @@ impl Profile {
     }
 
     /// The paths of [`Profile::stored_files`], if the profile has this name.
-    pub(crate) fn paths(&self, name: &ProfileName) -> BTreeSet<String> {
+    #[must_use]
+    pub fn paths(&self, name: &ProfileName) -> BTreeSet<String> {
         self.stored_files()
             .map(|file| format!("{}{file}", name.directory()))
             .collect()

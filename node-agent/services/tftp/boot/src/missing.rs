@@ -1,0 +1,45 @@
+//! Raises an alarm while a device is to boot a profile whose file was removed.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use replication::Replica;
+use tftp_files::state::TftpState;
+use tftp_inventory::StoredFiles as _;
+
+const HEALTH_PART: &str = "boot profiles";
+/// How often the profiles are looked at, if a file or a record has changed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps the alarm up to date. Not for edge caches, which get a profile before its files.
+pub async fn report(replica: Replica<TftpState>) -> Infallible {
+    let mut checked = None;
+    loop {
+        base::next_tick(CHECK_INTERVAL).await;
+        let version = replica.local(|state| {
+            (
+                state.files_changed(),
+                state.files().len(),
+                state.inventory().changed(),
+            )
+        });
+        if checked.replace(version) != Some(version) {
+            match replica.local(first) {
+                Some(alarm) => replica.health().trouble(HEALTH_PART, alarm),
+                None => replica.health().well(HEALTH_PART),
+            }
+        }
+    }
+}
+
+/// Describes the first missing file that a device needs.
+pub(crate) fn first(state: &TftpState) -> Option<String> {
+    let inventory = state.inventory();
+    inventory.profiles().find_map(|(name, profile, _)| {
+        let path = profile.paths(name).into_iter().find(|path| state.version(path).is_none())?;
+        let (device, _) = inventory.devices_after(None).find(|(_, own)| own.will_boot(name))?;
+        Some(format!(
+            "{device} cannot boot the profile `{name}`, because {path} is missing: undelete it, or store the profile again"
+        ))
+    })
+}
