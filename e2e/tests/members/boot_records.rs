@@ -154,6 +154,43 @@ fn boot_with_once_replaces_no_profile_that_another_device_boots_every_time() -> 
 }
 
 #[test]
+fn edge_cache_serves_a_profiles_former_version_until_it_has_the_new_files() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        let store = |machines: &Machines, version: &str, kernel: &[u8], device: &str| {
+            let kernel = machines.write_file(1, version, kernel)?;
+            machines.cli(&format!("boot {kernel} --profile live --device {device}"))
+        };
+        let await_kernel = |version: &str| {
+            eventually(
+                &format!("the cache serves the kernel {version}"),
+                DEADLINE,
+                || {
+                    let get = |file: &str| {
+                        curl(format!("http://{}/quorate-boot/profiles/live/{file}", server(2))).response()
+                    };
+                    let (_, script) = get("boot.ipxe")?;
+                    let kernel = script.split_whitespace().find(|word| word.ends_with(version));
+                    ensure!(get(kernel.context("the script has another kernel")?)?.1 == version);
+                    Ok(())
+                },
+            )
+        };
+        store(machines, "first", b"first", "web1")?;
+        await_kernel("first")?;
+        machines.kill(2);
+        machines.edit(2, |file| file["rate"] = json!("16Ki"))?;
+        machines.start_configured(2)?;
+        store(machines, "large", &vec![7; 8 * MIB], "web1")?;
+        // The cache has seen the new version once it knows a later order.
+        machines.cli("profiles assign --once debian 52:54:00:00:00:09")?;
+        ticket(&server(2), "52-54-00-00-00-09__")?;
+        await_kernel("first")?;
+        store(machines, "third", b"third", "web1")?;
+        await_kernel("third")
+    })
+}
+
+#[test]
 fn profile_that_would_break_a_running_installation_is_refused() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         machines.cli("profiles assign local web1")?;

@@ -4,6 +4,8 @@
 //! request   the cache's postcard Cursor, if it has one
 //! response  one message with a postcard Head, then one for each Record that has changed since the cursor
 //! ```
+//!
+//! A profile's new version takes effect at a cache together with its files, which may take long to cross the WAN link.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -12,14 +14,17 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use replication::{AskError, ReplyStream, same_lineage};
 use serde::{Deserialize, Serialize};
-use tftp_inventory::{Change, DEVICES, Device, DeviceName, DeviceRecord, Inventory, Profile, ProfileName};
+use tftp_inventory::{
+    Assignment, Change, DEVICES, Device, DeviceName, DeviceRecord, Inventory, Profile, ProfileName,
+    StoredFiles as _,
+};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use super::peer::{LEADER_CHECK_INTERVAL, LIST_DEBOUNCE, LIST_WAIT, Request, encode_request, next_message};
 use super::{FileUpstream, FilesOf, Group};
 use crate::path::FilePath;
-use crate::state::Command;
+use crate::state::{Command, TftpState};
 
 /// Delay before a failed poll is retried. The file list reports an unreachable group, so this one stays quiet.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -37,7 +42,11 @@ pub(super) struct Cursor {
     withheld: Option<BTreeSet<ProfileName>>,
 }
 
-#[derive(Serialize, Deserialize)]
+/// Changed records by name. `None` removes one.
+type Devices = BTreeMap<DeviceName, Option<DeviceRecord>>;
+type Profiles = BTreeMap<ProfileName, Option<Profile>>;
+
+#[derive(Clone, Serialize, Deserialize)]
 struct Head {
     cursor: Cursor,
     restored_at: u64,
@@ -152,10 +161,22 @@ impl<G: Group> FilesOf<G> {
         if !prefixes.is_empty() && !prefixes.iter().any(covers) {
             return std::future::pending().await;
         }
-        let mut cursor = None;
+        let (mut head, mut waiting) = (None::<Head>, Profiles::new());
         loop {
-            match self.poll_inventory(link, cursor.clone()).await {
-                Ok(next) => cursor = Some(next),
+            let is_due = |state: &TftpState| {
+                waiting
+                    .iter()
+                    .any(|(name, new)| !lacks_files(state, name, new.as_ref()))
+            };
+            let polled = tokio::select! {
+                polled = self.poll_inventory(link, head.as_ref().map(|head| head.cursor.clone())) => polled,
+                () = self.await_local(is_due), if !waiting.is_empty() => {
+                    let unchanged = head.clone().map(|head| Head { is_whole: false, ..head });
+                    unchanged.map(|head| (head, Devices::new(), Profiles::new())).ok_or_else(String::new)
+                }
+            };
+            match async { self.take_records(polled?, &waiting).await }.await {
+                Ok(taken) => (head, waiting) = (Some(taken.0), taken.1),
                 Err(why) => {
                     tracing::debug!(why, "could not copy the group's devices and profiles; retrying");
                     sleep(RETRY_AFTER).await;
@@ -164,11 +185,46 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
+    /// Commits the group's changes, and the profiles that were `waiting`. Returns those that still wait for their files.
+    async fn take_records(
+        &self,
+        (head, devices, mut profiles): (Head, Devices, Profiles),
+        waiting: &Profiles,
+    ) -> Result<(Head, Profiles), String> {
+        for (name, new) in waiting.iter().filter(|_| !head.is_whole) {
+            profiles.entry(name.clone()).or_insert_with(|| new.clone());
+        }
+        let (waiting, changes) = self.local(|state| {
+            let own = state.inventory();
+            // An installation cannot be undone, so it never gets outdated answers.
+            let is_ordered = |name: &ProfileName| {
+                let records = own.devices_after(None).map(|(_, record)| record);
+                let mut records = records.chain(devices.values().flatten());
+                records.any(|record| {
+                    record.will_boot(name) && record.assignment.iter().any(Assignment::is_pending)
+                })
+            };
+            let mut waiting = profiles.clone();
+            waiting.retain(|name, new| lacks_files(state, name, new.as_ref()) && !is_ordered(name));
+            profiles.extend(
+                waiting
+                    .keys()
+                    .map(|name| (name.clone(), own.profile(name).cloned())),
+            );
+            (waiting, differences(own, &head, devices, profiles))
+        });
+        for change in changes {
+            let proposed = self.inner.group.propose(Command::Boot(Box::new(change))).await;
+            proposed.map_err(|error| error.to_string())?;
+        }
+        Ok((head, waiting))
+    }
+
     async fn poll_inventory(
         &self,
         link: &impl FileUpstream,
         known: Option<Cursor>,
-    ) -> Result<Cursor, String> {
+    ) -> Result<(Head, Devices, Profiles), String> {
         // The group withholds protected profiles from a cache without rules, which does not mean that they are gone.
         if !self.inner.group.is_current() || !self.supports_inventory() {
             return Err("this edge cache is not ready".to_owned());
@@ -197,21 +253,23 @@ impl<G: Group> FilesOf<G> {
                 Record::Profile(name, profile) => drop(profiles.insert(name, Some(profile))),
             }
         }
-        for change in self.local(|state| differences(state.inventory(), &head, devices, profiles)) {
-            let proposed = self.inner.group.propose(Command::Boot(Box::new(change))).await;
-            proposed.map_err(|error| error.to_string())?;
-        }
-        Ok(head.cursor)
+        Ok((head, devices, profiles))
     }
 }
 
+/// Whether this cache can serve its present version of a profile, but not yet the `new` one.
+fn lacks_files(state: &TftpState, name: &ProfileName, new: Option<&Profile>) -> bool {
+    let is_whole = |profile: &Profile| {
+        profile
+            .paths(name)
+            .iter()
+            .all(|path| state.version(path).is_some())
+    };
+    state.inventory().profile(name).is_some_and(is_whole) && !new.is_none_or(is_whole)
+}
+
 /// The log entries that make `own` equal to the group's inventory.
-fn differences(
-    own: &Inventory,
-    head: &Head,
-    mut devices: BTreeMap<DeviceName, Option<DeviceRecord>>,
-    mut profiles: BTreeMap<ProfileName, Option<Profile>>,
-) -> Vec<Change> {
+fn differences(own: &Inventory, head: &Head, mut devices: Devices, mut profiles: Profiles) -> Vec<Change> {
     if head.is_whole {
         for (name, _) in own.devices_after(None) {
             devices.entry(name.clone()).or_default();

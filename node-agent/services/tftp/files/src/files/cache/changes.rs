@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tftp_inventory::PROFILES;
 use tokio::time::Instant;
 
 use super::plan::Plan;
@@ -39,7 +40,8 @@ impl PendingChanges {
     }
 
     /// Records the differences to the last list as one change. It absorbs the pending changes that it overlaps, because a
-    /// corrected menu still names the kernel of the earlier change.
+    /// corrected menu still names the kernel of the earlier change. A profile's directory counts as one file there, because
+    /// the group gets its new files before it removes the old ones.
     pub(super) fn record(&mut self, list: &Arc<List>, now: Instant) {
         if Arc::ptr_eq(&self.list, list) {
             return;
@@ -51,8 +53,9 @@ impl PendingChanges {
             paths: differing.cloned().collect(),
             since: now,
         };
+        let units = BTreeSet::from_iter(change.paths.iter().map(|path| unit(path).to_owned()));
         self.changes.retain_mut(|earlier| {
-            let is_separate = earlier.paths.is_disjoint(&change.paths);
+            let is_separate = !earlier.paths.iter().any(|path| units.contains(unit(path)));
             if !is_separate {
                 change.paths.append(&mut earlier.paths);
                 change.since = change.since.min(earlier.since);
@@ -88,6 +91,13 @@ impl PendingChanges {
         let deferred = plan.enter.extract_if(.., |file| kept.contains(&file.path));
         deferred.map(|file| file.content).collect()
     }
+}
+
+/// The directory of the profile that `path` belongs to, or else the path itself.
+fn unit(path: &FilePath) -> &str {
+    let path = path.as_str();
+    let name = path.strip_prefix(PROFILES).and_then(|rest| rest.find('/'));
+    name.map_or(path, |length| &path[..PROFILES.len() + length])
 }
 
 #[cfg(test)]
