@@ -269,7 +269,7 @@ impl Outbox {
                 let mut locked = self.shared.locked.lock();
                 let done = locked.writes.merged(|member| state.merged(member));
                 for number in &done {
-                    locked.writes.forget(*number);
+                    locked.writes.forget_merged(*number, state);
                 }
                 if done.is_empty() {
                     return None;
@@ -305,12 +305,16 @@ impl Outbox {
                 let locked = self.shared.locked.lock();
                 locked.writes.first_batch(locked.synced)
             };
-            let Some((member, remembered)) = batch else {
+            let Some((member, mut remembered)) = batch else {
                 if changed.changed().await.is_err() {
                     return;
                 }
                 continue;
             };
+            // An edge cache has sent no original requests.
+            if matches!(merger, Merger::Leader(..)) {
+                remembered.truncate(queue::independent(&remembered));
+            }
             let last = remembered.last().map_or(0, |(_, write)| write.number);
             match merger.merge(member, remembered.clone()).await {
                 Some(Outcome::Merged { stored, dropped }) => {

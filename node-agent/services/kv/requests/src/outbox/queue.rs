@@ -1,10 +1,10 @@
 //! The in-memory queue of offline writes, which a member accepted without a quorum. It is bounded and ordered, and
 //! keeps each write until it is merged into the replicated state. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kv_store::{Item, Lineage, OfflineWrite, Owner, Policy, Value};
+use kv_store::{Item, KvState, Lineage, OfflineWrite, Outcome, Owner, Policy, Value};
 use replication::NodeId;
 
 use super::log::RecoveredOutbox;
@@ -67,6 +67,17 @@ pub struct NewOfflineWrite {
 #[must_use]
 pub fn size(key: &str, value: Option<&Value>) -> usize {
     WRITE_BYTES + key.len() + value.map_or(0, |value| value.as_ref().len())
+}
+
+/// How many of these writes can share a log entry. One whose predecessor may be in the log already must await the outcome of
+/// that: see [`OutboxQueue::forget_merged`].
+pub(super) fn independent(writes: &[(Owner, OfflineWrite)]) -> usize {
+    let mut in_doubt = BTreeSet::new();
+    let independent = writes.iter().take_while(|(_, write)| {
+        in_doubt.extend((write.session != 0).then_some(write.number));
+        write.policy == Policy::Arrival || !in_doubt.contains(&write.after)
+    });
+    independent.count()
 }
 
 impl OutboxQueue {
@@ -188,6 +199,28 @@ impl OutboxQueue {
                 self.chains.remove(&entry.write.key);
             }
         }
+    }
+
+    /// Like [`OutboxQueue::forget`], for a write that the group has merged. If a leader has committed its original request
+    /// instead, the key does not show whose write it has. The key's next queued write then expects that revision, so that it
+    /// does not conflict with its own predecessor.
+    pub(super) fn forget_merged(&mut self, number: u64, state: &KvState) {
+        let Some(QueuedWrite { write, owner, .. }) = self.writes.get(&number) else {
+            return;
+        };
+        let original = state.get(&*write.key).filter(|item| {
+            let done = Outcome::Done {
+                revision: item.revision,
+            };
+            item.number != number && state.answer(*owner, write.session, write.seq) == Some(done)
+        });
+        let next = self.chains[&write.key].iter().find(|next| **next > number);
+        if let Some((item, next)) = original.zip(next.and_then(|next| self.writes.get_mut(next)))
+            && next.write.policy != Policy::Arrival
+        {
+            (next.write.policy, next.write.base) = (Policy::Base, item.revision);
+        }
+        self.forget(number);
     }
 
     /// The sequence numbers of the queued writes that the group has merged. `merged` returns a member's last merged

@@ -1,3 +1,6 @@
+use kv_store::{Change, Command, Lifetime, Request};
+use replication::{LogTime, State as _};
+
 use super::*;
 use crate::outbox::log::{OutboxRecord, encode, recover};
 
@@ -86,6 +89,53 @@ fn write_after_an_own_removal_expects_no_value() {
     let after = add(&mut outbox, "k", Some("2"), Policy::Base, Some(&present));
     assert_eq!((after.base, after.after), (0, 0));
     assert_eq!(shown(&outbox, "k", Some(&present)), Some(Some("2".into())));
+}
+
+#[test]
+fn write_does_not_conflict_with_a_predecessor_that_a_leader_has_committed() {
+    for (policy, has_rival, expected) in [
+        (Policy::Base, false, "2"),
+        (Policy::Latest, false, "2"),
+        (Policy::KeepQuorum, false, "2"),
+        (Policy::Base, true, "rival"),
+    ] {
+        let (mut state, mut outbox, mut index) = (KvState::default(), OutboxQueue::default(), 0);
+        let mut apply = |state: &mut KvState, (session, seq), change| {
+            index += 1;
+            let request = Request {
+                session,
+                seq,
+                floor: 0,
+                change,
+            };
+            state.apply(LogTime { index, unix_ms: 500 }, Command::Batch(vec![request]));
+        };
+        let set = |value: &str| Change::set("k".into(), value.into(), Lifetime::Forever);
+        apply(&mut state, (0, 0), Change::Open { member: Some(5) });
+        let request = (state.last_session(), 1);
+        let first = outbox.draw_up(
+            NewOfflineWrite {
+                request,
+                ..draft("k", Some("1"), policy)
+            },
+            None,
+            0,
+        );
+        outbox.keep(first);
+        add(&mut outbox, "k", Some("2"), policy, None);
+        apply(&mut state, request, set("1"));
+        if has_rival {
+            apply(&mut state, (0, 0), set("rival"));
+        }
+        while let Some((member, mut batch)) = outbox.first_batch(u64::MAX) {
+            batch.truncate(independent(&batch));
+            apply(&mut state, (0, 0), Change::merge(member, batch));
+            for number in outbox.merged(|member| state.merged(member)) {
+                outbox.forget_merged(number, &state);
+            }
+        }
+        assert_eq!(state.get("k").unwrap().value, expected.into(), "{policy:?}");
+    }
 }
 
 #[test]
