@@ -148,21 +148,41 @@ fn cache_reads_and_queues_writes_while_its_wan_link_is_down() -> anyhow::Result<
     })
 }
 
-#[test]
-fn cache_keeps_its_keys_for_an_empty_group() -> anyhow::Result<()> {
+fn put(value: &str) -> anyhow::Result<()> {
+    eventually("a write", DEADLINE, || {
+        change(&["-X", "PUT", "-d", value], "kv/key")
+    })
+}
+
+/// Makes the edge cache queue a write of `key` with its name as the value.
+fn queue(key: &str) -> anyhow::Result<()> {
+    eventually("an offline write", DEADLINE, || {
+        let (status, json) = ask(
+            CACHE,
+            &["-X", "PUT", "-d", key],
+            &format!("kv/{key}?consistent=false"),
+        )?;
+        ensure!(status == 202, "{status} {json}");
+        Ok(())
+    })
+}
+
+/// Runs a test on a single member, and an edge cache that has copied its `key`.
+fn with_one_member(test: impl FnOnce(&mut Machines) -> anyhow::Result<()>) -> anyhow::Result<()> {
     Setup::kv().members(1).spares(CACHE - 1).on_machines(|machines| {
-        let put = |value| {
-            eventually("a write", DEADLINE, || {
-                change(&["-X", "PUT", "-d", value], "kv/key")
-            })
-        };
-        let cache_has = |value| holds(CACHE, "kv/key?consistent=false", 200, value);
         put("old")?;
         machines.edit(CACHE, |file| file["role"] = "cache".into())?;
         machines.start_configured(CACHE)?;
         let revision = ask(1, &[], "kv/key")?.1["revision"].clone();
         await_copy(machines, &revision)?;
+        test(machines)
+    })
+}
 
+#[test]
+fn cache_keeps_its_keys_for_an_empty_group() -> anyhow::Result<()> {
+    with_one_member(|machines| {
+        let cache_has = |value| holds(CACHE, "kv/key?consistent=false", 200, value);
         machines.kill(1);
         std::fs::remove_dir_all(machines.data(1))?;
         machines.start_configured(1)?;
@@ -170,6 +190,34 @@ fn cache_keeps_its_keys_for_an_empty_group() -> anyhow::Result<()> {
         cache_has("old")?;
         put("new")?;
         eventually("the key of the new group", DEADLINE, || cache_has("new"))
+    })
+}
+
+#[test]
+fn cache_on_an_old_copy_of_its_disk_loses_no_later_offline_write() -> anyhow::Result<()> {
+    with_one_member(|machines| {
+        let (data, copy) = (machines.data(CACHE), machines.disk(CACHE).join("copy"));
+        machines.kill(CACHE);
+        ensure!(
+            std::process::Command::new("cp")
+                .arg("-a")
+                .args([&data, &copy])
+                .status()?
+                .success()
+        );
+        machines.start_configured(CACHE)?;
+        queue("first")?;
+        eventually("the first write", DEADLINE, || holds(1, "kv/first", 200, "first"))?;
+
+        machines.kill_all([1, CACHE]);
+        std::fs::remove_dir_all(&data)?;
+        std::fs::rename(&copy, &data)?;
+        machines.start_configured(CACHE)?;
+        queue("second")?;
+        machines.start_configured(1)?;
+        eventually("the second write", DEADLINE, || {
+            holds(1, "kv/second", 200, "second")
+        })
     })
 }
 

@@ -188,7 +188,9 @@ impl Outbox {
         let place = self.writer.reserve().await.map_err(|_| stopping())?;
         let at = self.replica.local(|state| {
             let mut locked = self.shared.locked.lock();
-            let merged = state.merged(draft.member);
+            // A disk that has gone back in time does not know which numbers the group has merged since, and would drop as
+            // duplicates. So numbers keep pace with the clock, in microseconds.
+            let merged = state.merged(draft.member).max(draft.unix_ms.saturating_mul(1000));
             let present = state.get(&*draft.key);
             let entry = locked.writes.draw_up(draft, present, merged);
             locked.writes.keep(entry.clone());
