@@ -187,6 +187,8 @@ fn cache_keeps_its_keys_for_an_empty_group() -> anyhow::Result<()> {
         std::fs::remove_dir_all(machines.data(1))?;
         machines.start_configured(1)?;
         machines.await_alarm(CACHE, Some("lead to an empty group"))?;
+        let (status, json) = ask(CACHE, &["-X", "PUT", "-d", "forwarded"], "kv/key")?;
+        ensure!(status == 504, "the empty group has got a write: {status} {json}");
         cache_has("old")?;
         put("new")?;
         eventually("the key of the new group", DEADLINE, || cache_has("new"))

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use kv_requests::deadline::now;
 use kv_requests::peer::{self, FeedPart, Login, LoginOutcome, PeerRequest, PeerResponse};
@@ -257,8 +257,7 @@ impl KvCacheLink {
         member: NodeId,
         remembered: Vec<(Owner, OfflineWrite)>,
     ) -> Option<Outcome> {
-        // Do not send queued writes to an unrelated group. They would make that empty group look as if it were in use,
-        // and this cache would then accept it as its upstream.
+        // Older members do not check which group a request is for.
         let doubts_group = self.0.link_state.lock().doubts_group;
         let reply = match doubts_group {
             true => None,
@@ -293,7 +292,7 @@ impl KvCacheLink {
         let asked = self
             .0
             .line
-            .ask(REQUEST_CONNECTION, peer::encode(request), None)
+            .ask(REQUEST_CONNECTION, self.encode(request), None)
             .await;
         let mut replies = asked.ok()?;
         let mut whole = BytesMut::new();
@@ -324,10 +323,18 @@ impl KvCacheLink {
     /// Sends a request with a streamed response. With `once`, it goes only to the member that responded last, without a
     /// retry.
     pub(crate) async fn ask(&self, request: &PeerRequest, once: bool) -> Result<ReplyStream, AskError> {
-        let request = peer::encode(request);
+        let request = self.encode(request);
         match once {
             true => self.0.line.ask_once(REQUEST_CONNECTION, request).await,
             false => self.0.line.ask(REQUEST_CONNECTION, request, None).await,
+        }
+    }
+
+    /// An unrelated group must get no write. That would make it look as if it were in use, and this cache would follow it.
+    fn encode(&self, request: &PeerRequest) -> Bytes {
+        match self.0.line.followed_group() {
+            Some(group) => peer::encode_for(request, group.as_u128()),
+            None => peer::encode(request),
         }
     }
 

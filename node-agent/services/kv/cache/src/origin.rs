@@ -23,12 +23,13 @@ use kv_requests::peer::{
 use kv_requests::{Handles, metrics};
 use kv_store::{Event, KvState};
 use kv_transport::outgoing::json;
-use replication::{AskError, Feature, Replica, ReplyStream, Shutdown};
+use replication::{AskError, Feature, Replica, ReplyStream, Shutdown, same_lineage};
 use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
+use uuid::Uuid;
 
 use crate::forwarded::ForwardedPart;
 
@@ -84,6 +85,12 @@ impl CacheOrigin {
         if self.handles.cluster.is_edge_cache() {
             return Some(front::refused(
                 "this is an edge cache: an edge cache must connect to members of the group",
+            ));
+        }
+        let is_other = |group| !same_lineage(Uuid::from_u128(group), Uuid::from_u128(self.replica.group()));
+        if peer::addressee(request).is_some_and(is_other) {
+            return Some(front::refused(
+                "this member belongs to another group than the edge cache",
             ));
         }
         if !peer::is_answered_in_parts(request) {

@@ -103,6 +103,10 @@ const IN_PARTS: std::ops::RangeInclusive<u8> = 5..=8;
 /// A flag byte that is appended to an encoded [`PeerRequest::Order`]. It tells the leader that the sender takes large
 /// outcomes from its own state machine. Older leaders ignore trailing bytes.
 const GATHERS_READS: u8 = 1;
+/// A flag byte that follows an encoded request of an edge cache, and precedes the UUID of the group that it is for.
+const IS_ADDRESSED: u8 = 2;
+/// Indexes of the variants that edge caches address: `Confirm`, `Merge`, `Perform` and `Login`.
+const ADDRESSED: [u8; 4] = [1, 4, 6, 11];
 
 /// A client's request that an edge cache forwards to a member, in its HTTP form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -213,6 +217,21 @@ pub fn encode<T: Serialize>(message: &T) -> Bytes {
 #[must_use]
 pub fn encode_order(order: &PeerRequest) -> Bytes {
     encode(&(order, GATHERS_READS))
+}
+
+/// Encodes a request of an edge cache for the `group` that it has copied, or a successor of that. Older members serve it
+/// whatever their group is.
+#[must_use]
+pub fn encode_for(request: &PeerRequest, group: u128) -> Bytes {
+    encode(&(request, IS_ADDRESSED, group))
+}
+
+/// The group that [`encode_for`] has named.
+#[must_use]
+pub fn addressee(request: &[u8]) -> Option<u128> {
+    request.first().filter(|variant| ADDRESSED.contains(variant))?;
+    let (_, flag, group): (PeerRequest, u8, u128) = decode(request).ok()?;
+    (flag == IS_ADDRESSED).then_some(group)
 }
 
 /// Decodes a request, and reports whether [`encode_order`] encoded it.
