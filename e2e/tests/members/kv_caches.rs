@@ -224,6 +224,39 @@ fn cache_on_an_old_copy_of_its_disk_loses_no_later_offline_write() -> anyhow::Re
 }
 
 #[test]
+fn offline_writes_at_a_cache_are_refused_once_the_store_is_far_beyond_its_quota() -> anyhow::Result<()> {
+    with_one_member(|machines| {
+        machines.write_file(
+            1,
+            "quota",
+            r#"{"service": {"kind": "kv", "storageBytesMax": "4Mi"}}"#,
+        )?;
+        machines.cli("config apply /var/lib/quorate/quota")?;
+        let value = machines.disk(CACHE).join("value");
+        std::fs::write(&value, vec![b'x'; 1 << 20])?;
+        let put = |number: u32, terms: &str| {
+            let body = format!("@{}", value.display());
+            ask(
+                CACHE,
+                &["-X", "PUT", "--data-binary", &body],
+                &format!("kv/{number}?consistent=false{terms}"),
+            )
+        };
+        for number in 0..20 {
+            ensure!(put(number, "&blocking=true")?.0 == 200);
+        }
+        for number in 20..35 {
+            ensure!(put(number, "")?.0 == 202);
+        }
+        // A forwarded read waits for the outbox.
+        ensure!(ask(CACHE, &[], "kv/key?timeoutMs=3000")?.0 == 504);
+        has_queued(15)?;
+        change(&["-X", "DELETE"], "kv/0")?;
+        eventually("the next write", DEADLINE, || has_queued(14))
+    })
+}
+
+#[test]
 fn cache_whose_seed_never_responds_is_found_by_commands() -> anyhow::Result<()> {
     Setup::kv().members(1).on_idle_machines(|machines| {
         let silent = std::net::TcpListener::bind("0.0.0.0:0")?;

@@ -179,7 +179,13 @@ pub fn start(
         tasks.clone(),
     );
     let background = MemberTasks {
-        peers: PeerServer::new(leader.clone(), bus.local(), authenticator.clone(), users.clone()),
+        peers: PeerServer::new(
+            leader.clone(),
+            bus.local(),
+            authenticator.clone(),
+            users.clone(),
+            limits.clone(),
+        ),
         session: parts.session,
         writes: writes.clone(),
         expiry: Expiry::new(leader, batcher),

@@ -175,7 +175,7 @@ impl Writes {
         match self.offline.reserve(&write) {
             Ok(slot) => self.offline.write(write, slot, requester, deadline()).await,
             // The write cannot be queued, so a member tries to commit it through a quorum instead. An edge cache does
-            // not try, because its queue fills up only while the WAN link is down.
+            // not try, because its queue fills up only while the WAN link is down or the store is full.
             Err(RequestError::Outbox { reason, .. }) if !is_edge_cache => {
                 let deadline = deadline();
                 match self

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_store::{Change, Command, KvState, Outcome, Request};
+use kv_store::{Change, Command, KvState, OfflineWrite, Outcome, Owner, Request};
 use replication::AskError;
 
 use crate::access::Authenticator;
@@ -12,6 +12,7 @@ use crate::bus::local::LocalBus;
 use crate::consensus::leader::{LeaderClient, NoOutcome};
 use crate::peer::{self, NotOrdered, PeerRequest, PeerResponse};
 use crate::users::Users;
+use crate::{RequestLimits, outbox};
 
 /// How long a member waits for the index of [`PeerRequest::AwaitApplied`].
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -23,6 +24,7 @@ pub struct PeerServer {
     bus: Arc<LocalBus>,
     authenticator: Authenticator,
     users: Users,
+    limits: RequestLimits,
 }
 
 impl PeerServer {
@@ -31,12 +33,14 @@ impl PeerServer {
         bus: Arc<LocalBus>,
         authenticator: Authenticator,
         users: Users,
+        limits: RequestLimits,
     ) -> Self {
         Self {
             leader,
             bus,
             authenticator,
             users,
+            limits,
         }
     }
 
@@ -76,6 +80,9 @@ impl PeerServer {
                     Err(reason) => Err(reason),
                 })
             }
+            PeerRequest::Merge { remembered, .. } if !self.has_room_for(&remembered) => {
+                PeerResponse::NotOrdered(NotOrdered::StorageFull)
+            }
             PeerRequest::Merge {
                 member,
                 mut remembered,
@@ -111,6 +118,17 @@ impl PeerServer {
             }
         };
         Ok(peer::encode(&reply))
+    }
+
+    /// An edge cache has acknowledged its writes without knowing the quota, so the store may exceed that by one full outbox.
+    /// Further writes wait in the outbox, which then refuses the cache's clients.
+    fn has_room_for(&self, writes: &[(Owner, OfflineWrite)]) -> bool {
+        let used = self.leader.replica.local(KvState::used);
+        used <= self
+            .limits
+            .quota_bytes()
+            .saturating_add(outbox::queue::BYTES_MAX as u64)
+            || writes.iter().all(|(_, write)| write.value.is_none())
     }
 }
 
