@@ -269,6 +269,20 @@ fn the_rules_hold_for_statuses_descriptions_disguises_and_passwords() {
 }
 
 #[test]
+fn promotion_with_a_new_password_disconnects_the_user() {
+    let group = start(json!({}));
+    let port = group.adc_port();
+    let mut owner = registered(&group, port, "own", "owner");
+    let mut bob = registered(&group, port, "bob", "registered");
+    ask(
+        &mut owner,
+        "+reg bob operator another",
+        "registered bob as operator",
+    );
+    hears(&mut bob, "Your account was changed");
+}
+
+#[test]
 fn a_renamed_account_keeps_its_class_and_password() {
     let group = start(json!({}));
     let port = group.adc_port();

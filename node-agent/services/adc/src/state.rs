@@ -110,6 +110,9 @@ pub struct AdcState {
     orphans: u32,
     /// Number of account changes since this directory was created or restored.
     account_changes: u64,
+    /// The users whose accounts were written since their login, other than by their own `+passwd`. Not in snapshots, and no
+    /// `apply` reads it.
+    superseded: BTreeSet<Sid>,
     /// Recent effects (numbered state changes) that members still have to send to their users. A snapshot stores only
     /// the next effect's number. After a restore, a member therefore compares the whole state with what its users were
     /// sent.
@@ -501,6 +504,7 @@ impl AdcState {
     fn remove(&mut self, sid: Sid) -> Option<User> {
         let user = *self.users.remove(&sid)?;
         self.by_nick.remove(&user.folded_nick);
+        self.superseded.remove(&sid);
         self.by_cid.remove(&user.cid);
         self.by_address.remove(&user);
         self.orphans -= u32::from(user.orphan_until().is_some());

@@ -148,6 +148,7 @@ impl AdcState {
         }
         let what = format!("registered {nick} as {}", class.name());
         self.account_changes += 1;
+        self.superseded.extend(self.by_nick.get(&key));
         self.override_entry(&key);
         self.listed.remove(&key);
         self.accounts.insert(

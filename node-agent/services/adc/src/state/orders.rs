@@ -434,6 +434,7 @@ impl AdcState {
         let listed = Some(user.folded_nick.clone()).filter(|key| self.is_extended() && self.is_listed(key));
         let what = self.put_account(nick.clone(), class, password, &limits)?;
         self.listed.extend(listed);
+        self.superseded.remove(&sid);
         self.record(at, &nick, what);
         Ok("you are registered; your client asks for the password next time".to_owned())
     }

@@ -2,7 +2,7 @@
 //! logged in with. So members disconnect such users, and the leader rejects their orders before proposing them. The
 //! check is not part of `apply`, so that every version applies a log entry identically.
 
-use super::{AdcState, Class, Departure, Event, User};
+use super::{AdcState, Class, Departure, Event, Order, User};
 use crate::message::Sid;
 
 impl AdcState {
@@ -34,13 +34,24 @@ impl AdcState {
         self.account_changes
     }
 
-    /// Replaces each order from a user who has lost its rights with an event that disconnects that user. The leader
+    /// Whether a registered user's account has changed since its login. Its `+passwd` would write the account as it was, and so
+    /// undo an owner's new password or class.
+    #[must_use]
+    pub fn has_outdated_login(&self, sid: Sid) -> bool {
+        self.users.get(&sid).is_some_and(|user| {
+            user.class > Class::Guest
+                && (self.superseded.contains(&sid) || self.class_to_come(user).is_some())
+        })
+    }
+
+    /// Replaces each order from a user who has lost the right to it with an event that disconnects that user. The leader
     /// calls this before it proposes the events.
     pub fn refuse_the_dismissed(&self, events: &mut [Event]) {
         for event in events {
-            if let Event::Order { sid, .. } = event
+            if let Event::Order { sid, order } = event
                 && let Some(user) = self.users.get(sid)
-                && self.has_lost_rights(user)
+                && (self.has_lost_rights(user)
+                    || matches!(order, Order::Register { .. }) && self.has_outdated_login(*sid))
             {
                 *event = Event::Leave {
                     sid: *sid,

@@ -562,6 +562,28 @@ fn who_lost_its_rights_is_put_out_instead_of_being_obeyed() {
 }
 
 #[test]
+fn delayed_change_of_a_password_does_not_undo_an_owners_reset() {
+    let mut log = Log::new();
+    enter_registered(&mut log, 0, 1, "eve", Class::Registered);
+    let password = log.state.account("eve").unwrap().password.clone();
+    let passwd = || Event::Order {
+        sid: sid(0),
+        order: Order::Register {
+            password: password.clone(),
+        },
+    };
+    let is_proposed = |log: &Log| {
+        let mut events = [passwd()];
+        log.state.refuse_the_dismissed(&mut events);
+        events == [passwd()]
+    };
+    log.event(1, passwd());
+    assert!(is_proposed(&log), "her own change does not count");
+    log.order(register("eve", Class::Registered)).unwrap();
+    assert!(!is_proposed(&log));
+}
+
+#[test]
 fn a_ban_of_a_nick_is_a_ban_of_the_person() {
     let mut log = Log::new();
     enter_registered(&mut log, 0, 1, "op", Class::Operator);

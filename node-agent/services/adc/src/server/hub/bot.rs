@@ -117,6 +117,9 @@ impl Hub {
                 Ok(()) => return,
                 Err(error) => error.to_owned(),
             },
+            Request::Register { .. } if self.replica.local(|state| state.has_outdated_login(sid)) => {
+                "your account has changed since your login: log in again first".to_owned()
+            }
             Request::Register { password } => match self.register(sid, class, &password) {
                 Ok(password) => {
                     self.logins.rights.is_told(sid);

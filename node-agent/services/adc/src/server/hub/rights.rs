@@ -105,13 +105,12 @@ impl Hub {
                 let Some(user) = state.user(*sid) else { continue };
                 let account = state.account(&user.folded_nick);
                 let is_changed = account.is_some_and(|account| {
-                    user.class == account.class
-                        && self.logins.rights.has_old_password(
-                            *link,
-                            &user.folded_nick,
-                            &account.password,
-                            self.vault.as_deref(),
-                        )
+                    self.logins.rights.has_old_password(
+                        *link,
+                        &user.folded_nick,
+                        &account.password,
+                        self.vault.as_deref(),
+                    )
                 });
                 if is_changed || state.has_lost_rights(user) {
                     lost.push((*link, *sid));
