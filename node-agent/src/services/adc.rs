@@ -49,7 +49,8 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let follow_users =
         admin::follow_users_file(hub.subscribe(), replica.health(), users.subscribe(), may_open);
     let resealing = passwords::keep_resealing(hub.borrow().clone(), config.keys().clone(), replica.health());
-    let follow_users = async { tokio::join!(follow_users, resealing).0 };
+    let stranded = passwords::report_stranded(hub.borrow().clone(), replica.health());
+    let follow_users = async { tokio::join!(follow_users, resealing, stranded).0 };
     let (stop, live) = (member.until.clone(), settings.subscribe());
     let mut extras = Extras::default();
     let virtual_ips = watch::Sender::new(virtual_ips_of(&effective));

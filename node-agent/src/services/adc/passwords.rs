@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use adc::server::HubAdmin;
+use adc::state::AdcState;
 use adc::vault::{Vault, VaultKeys};
 use keys::Keys;
 use replication::Health;
@@ -13,6 +14,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of accounts that the log names.
 const LOGGED_MAX: usize = 100;
 const HEALTH_PART: &str = "passwords";
+const NICKS_HEALTH_PART: &str = "nicks of accounts";
 
 /// `None` if the member has no password key.
 pub(super) fn vault(keys: &Keys) -> Option<Arc<Vault>> {
@@ -51,6 +53,28 @@ pub(super) async fn keep_resealing(hub: HubAdmin, keys: Keys, health: Health) {
         } else if hub.reseal().await.is_ok() {
             report(&health, &hub.unreadable_accounts().await);
             done = goal;
+        }
+    }
+}
+
+/// Raises an alarm while a change of `exactNicks` keeps users from their accounts. Never returns.
+pub(super) async fn report_stranded(hub: HubAdmin, health: Health) {
+    let (mut checked, is_exact) = (None, hub.limits().exact_nicks);
+    loop {
+        base::next_tick(CHECK_INTERVAL).await;
+        let version = hub.read(|state| (state.account_changes(), state.accounts().len()));
+        if checked.replace(version) == Some(version) {
+            continue;
+        }
+        let stranded = |state: &AdcState| {
+            state
+                .accounts()
+                .filter(|own| state.is_stranded(&own.nick, is_exact))
+                .count()
+        };
+        match hub.read(stranded) {
+            0 => health.well(NICKS_HEALTH_PART),
+            count => health.trouble(NICKS_HEALTH_PART, format!("{count} accounts with capitals in their nicks were registered before exactNicks changed, and their users cannot log in: change it back, or register them again")),
         }
     }
 }

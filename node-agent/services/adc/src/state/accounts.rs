@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Account, AdcState, Class, Departure, Effect, Limits, Order, OrderError, Ordered, SealedPassword, folded,
 };
+use crate::message::fold_nick;
 
 /// What a guest is told when the users file or a renaming registers its nick.
 const NICK_REGISTERED: &str = "This nick is registered now: come back with its password";
@@ -116,6 +117,16 @@ impl AdcState {
         };
         self.account_changes += 1;
         format!("registered {nick} as {}", account.class.name())
+    }
+
+    /// Whether `nick` has an account only under the other value of `exact_nicks`. An account keeps the form in which it was
+    /// registered, because its password is encrypted for that.
+    #[must_use]
+    pub fn is_stranded(&self, nick: &str, exact_nicks: bool) -> bool {
+        let key = fold_nick(nick, exact_nicks);
+        let other = self.accounts.get(&fold_nick(nick, !exact_nicks));
+        !self.accounts.contains_key(&key)
+            && other.is_some_and(|other| fold_nick(&other.nick, exact_nicks) == key)
     }
 
     /// Creates an account, unless the nick has one.

@@ -584,6 +584,18 @@ fn delayed_change_of_a_password_does_not_undo_an_owners_reset() {
 }
 
 #[test]
+fn account_with_a_capital_is_stranded_when_exact_nicks_is_turned_on() {
+    let mut log = Log::new();
+    for nick in ["Alice", "bob"] {
+        log.order(register(nick, Class::Owner)).unwrap();
+    }
+    let stranded =
+        |is_exact| ["Alice", "alice", "bob", "Bob"].map(|nick| log.state.is_stranded(nick, is_exact));
+    assert_eq!(stranded(false), [false; 4]);
+    assert_eq!(stranded(true), [true, false, false, false]);
+}
+
+#[test]
 fn a_ban_of_a_nick_is_a_ban_of_the_person() {
     let mut log = Log::new();
     enter_registered(&mut log, 0, 1, "op", Class::Operator);

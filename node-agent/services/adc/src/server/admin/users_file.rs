@@ -104,7 +104,13 @@ impl HubAdmin {
         self.read(|state| {
             let known: BTreeSet<&str> = state.listed().chain(state.overridden_nicks()).collect();
             let gone = known.into_iter().filter(|key| !kept.contains(*key));
-            let nick = |key: &str| state.account(key).map_or(key, |account| &account.nick).to_owned();
+            // A nick leads to another key if `exact_nicks` has changed since it was registered.
+            let nick = |key: &str| {
+                let nick = state.account(key).map(|account| account.nick.as_str());
+                nick.filter(|nick| folded(nick, &self.limits) == key)
+                    .unwrap_or(key)
+                    .to_owned()
+            };
             gone.map(|key| FileChange::Remove(nick(key))).collect()
         })
     }

@@ -27,14 +27,15 @@ impl Hub {
             .local(|state| state.account(&key).map(|account| account.password.clone()));
         let Some(password) = sealed else {
             let (now, is_exact) = (self.replica.unix_ms(), self.options.limits.exact_nicks);
-            let is_banned = self.replica.local(|state| {
+            let is_withheld = self.replica.local(|state| {
                 state.is_banned_in_other_form(now, nick, is_exact)
                     || state.is_banned_in_disguise(now, nick, is_exact)
+                    || state.is_stranded(nick, is_exact)
             });
             if self.is_lookalike(nick) {
                 let barred = Barred::Lookalike;
                 self.order(link, ToWorker::Barred { link, barred });
-            } else if is_banned || is_reference(nick) || self.options.policy.forbids_nick(nick) {
+            } else if is_withheld || is_reference(nick) || self.options.policy.forbids_nick(nick) {
                 let barred = Barred::Forbidden;
                 self.order(link, ToWorker::Barred { link, barred });
             } else {
