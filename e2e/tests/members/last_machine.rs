@@ -70,6 +70,38 @@ fn one_machine_boots_the_site_and_yields_to_the_quorum() -> anyhow::Result<()> {
     })
 }
 
+#[test]
+fn member_whose_link_only_sends_takes_no_virtual_ip() -> anyhow::Result<()> {
+    Setup::tftp().virtual_ip().on_machines(|machines| {
+        let leader = machines.await_whole()?;
+        let deaf = leader % 3 + 1;
+        let run = |program: &str, line: &str| {
+            let mut command = std::process::Command::new(program);
+            command.args(line.split(' '));
+            e2e::process::run(command, None)
+        };
+        let counting = format!(
+            "add table bridge deaf; add counter bridge deaf probes; \
+             add chain bridge deaf prerouting {{ type filter hook prerouting priority 0; }}; \
+             add rule bridge deaf prerouting iifname port{deaf} arp saddr ip 0.0.0.0 counter name probes"
+        );
+        run("nft", &counting)?;
+        run("tc", &format!("qdisc add dev port{deaf} root pfifo limit 0"))?;
+        // Twelve unanswered probes are the most that a member of three waits for.
+        eventually("the member has probed long enough", DEADLINE, || {
+            let counter = run("nft", "list counter bridge deaf probes")?;
+            let packets = counter
+                .split_whitespace()
+                .skip_while(|word| *word != "packets")
+                .nth(1);
+            ensure!(packets.context("no counter")?.parse::<u32>()? > 15);
+            Ok(())
+        })?;
+        ensure!(!machines.holders(VIRTUAL_IP)?.contains(&deaf));
+        Ok(())
+    })
+}
+
 fn others_return_during_downloads(machines: &mut Machines, image: &[u8]) -> anyhow::Result<()> {
     let place = machines.scratch().to_owned();
     let slow = Link {

@@ -115,6 +115,18 @@ pub fn is_claimed(addresses: &Addresses, listen: Duration) -> Result<bool, Obsta
     Ok(probes.into_iter().any(|probe| probe.other_claimant().is_some()))
 }
 
+/// For each virtual IP, the number of frames that its interface has received. An unanswered probe says nothing while that
+/// number does not rise, because the link may only send.
+///
+/// # Errors
+/// Why an address has no interface.
+pub fn received_frames(addresses: &Addresses) -> Result<Vec<u64>, Obstacle> {
+    let mut kernel = Kernel::open()?;
+    let machine = kernel.machine(addresses.interface())?;
+    let count = |network: &IpNet| kernel.received_frames(plan::plan(*network, &machine, false)?.interface);
+    addresses.networks().iter().map(count).collect()
+}
+
 /// Holds the virtual IPs on this machine while its member leads, and removes them when it stops leading. Errors are
 /// logged once and retried.
 ///

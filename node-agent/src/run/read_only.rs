@@ -89,7 +89,7 @@ impl LastMember {
 
     /// Takes the virtual IPs once no other machine claims them. Returns why it cannot serve, or no longer can.
     async fn serve(&self) -> &'static str {
-        let (mut silent, mut newest) = (0, 0);
+        let (mut silent, mut newest, mut first_frames) = (0, 0, None);
         loop {
             let Some(addresses) = self.addresses() else {
                 return "it is no longer able or configured to";
@@ -105,12 +105,20 @@ impl LastMember {
                 return "another member has newer files and rules";
             }
             newest = newest.max(reached);
-            match spawn_blocking(move || address::is_claimed(&addresses, PROBE_INTERVAL)).await {
-                Ok(Ok(false)) => silent += 1,
-                Ok(Ok(true)) => return "another machine has the virtual IP",
+            let probe = move || {
+                let frames = address::received_frames(&addresses)?;
+                address::is_claimed(&addresses, PROBE_INTERVAL).map(|is_claimed| (is_claimed, frames))
+            };
+            let frames = match spawn_blocking(probe).await {
+                Ok(Ok((false, frames))) => frames,
+                Ok(Ok((true, _))) => return "another machine has the virtual IP",
                 Ok(Err(_)) | Err(_) => return "it cannot probe for the virtual IP",
-            }
-            if *self.read_only.borrow() || silent >= SILENT_PROBES * (1 + self.better_members()) {
+            };
+            silent += 1;
+            // Any frame shows that the link receives, such as a client's request for the address.
+            let first = first_frames.get_or_insert_with(|| frames.clone());
+            let receives = first.iter().zip(&frames).all(|(first, now)| now != first);
+            if *self.read_only.borrow() || receives && silent >= SILENT_PROBES * (1 + self.better_members()) {
                 self.permitted_until.send_replace(Some(Instant::now() + PERMIT));
                 if self
                     .read_only

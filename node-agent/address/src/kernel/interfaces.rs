@@ -1,10 +1,10 @@
-//! Reads the carrier of interfaces, and creates and removes the macvlan interfaces that carry virtual MAC addresses
+//! Reads the carrier and the counters of interfaces, and creates and removes the macvlan interfaces that carry virtual MAC addresses
 //! (ip-link(8)).
 
 use std::fs;
 use std::io;
 
-use netlink_packet_core::{DefaultNla, Emitable as _, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_core::{DefaultNla, Emitable as _, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NlasIterator};
 use nix::libc;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, netdevice};
@@ -47,6 +47,24 @@ impl Kernel {
         );
         request.map_err(Obstacle::Read)?;
         Ok(flags & wanted == wanted)
+    }
+
+    /// The number of frames that the interface has received.
+    pub(crate) fn received_frames(&mut self, interface: &Interface) -> Result<u64, Obstacle> {
+        let (header, mut frames) = (link_header(interface.index, 0), 0);
+        let header_bytes = header.len();
+        let request = self.ask(libc::RTM_GETLINK, NLM_F_ACK, header, |link| {
+            let mut attributes = NlasIterator::new(link.payload().get(header_bytes..).unwrap_or_default())
+                .into_iter()
+                .flatten();
+            let counters = attributes.find(|attribute| attribute.kind_bare() == libc::IFLA_STATS64);
+            // `rx_packets` is the first field of `rtnl_link_stats64`.
+            let bytes = counters.and_then(|counters| counters.value().first_chunk().copied());
+            frames = bytes.map_or(0, u64::from_ne_bytes);
+            Ok(())
+        });
+        request.map_err(Obstacle::Read)?;
+        Ok(frames)
     }
 
     /// Creates a macvlan interface on the parent `below`. From then on, the parent responds to ARP only for its own
