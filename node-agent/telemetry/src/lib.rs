@@ -5,6 +5,7 @@
 
 mod certificates;
 mod disk;
+mod log_writer;
 mod process;
 
 use std::collections::BTreeMap;
@@ -32,10 +33,11 @@ pub use process::resident_bytes;
 /// Starts logging to standard error, and installs a hook that logs panics.
 pub fn start_logging(format: LogFormat, level: &str) -> anyhow::Result<()> {
     let filter = log_filter(level)?;
+    let writer =
+        log_writer::LogWriter::start(std::io::stderr()).context("starting the thread that writes the log")?;
     let lines = fmt::layer()
-        .with_writer(std::io::stderr)
-        // By default, a failed log write is reported with `eprintln!`, which panics if standard error is broken. A full
-        // disk or a closed pipe must not crash the member.
+        .with_writer(writer)
+        // By default, an internal error is reported with `eprintln!`, which panics if standard error is broken.
         .log_internal_errors(false);
     match format {
         LogFormat::Json => {
