@@ -82,7 +82,11 @@ pub async fn check_in(config: LiveConfig, lacks: Lacks, upstream: UpstreamLink) 
             sleep(CHECK_IN_INTERVAL).await;
         }
     };
-    tokio::join!(reporting, ports.run(&config, &lacks));
+    tokio::join!(
+        reporting,
+        ports.run(&config, &lacks),
+        config.node().probe_writes()
+    );
 }
 
 const DISCONNECTED: &str = "this edge cache reaches no member that has a leader, so its data may be stale";

@@ -158,6 +158,8 @@ pub(crate) struct Hooks {
     pub(crate) rules: watch::Sender<Option<RulesState>>,
     /// Whether this is a new edge cache whose group may have a configuration.
     pub(crate) expects_config: watch::Sender<bool>,
+    /// Whether this edge cache has received a version of the configuration that is not on its disk yet.
+    pub(crate) is_storing_config: std::sync::atomic::AtomicBool,
     /// Where the service expects to be notified before a leadership transfer.
     pub(crate) transfer_notices: OnceLock<mpsc::Sender<oneshot::Sender<()>>>,
 }

@@ -45,6 +45,27 @@ fn leader_with_a_stalled_disk_hands_over_and_downloads_outlast_a_stalled_quorum(
 }
 
 #[test]
+fn cache_with_a_stalled_disk_is_named_and_serves_nothing_under_outdated_rules() -> anyhow::Result<()> {
+    on_three(with_http(), |machines| {
+        machines.put(1, "key", b"key")?;
+        start_cache(machines, with_http())?;
+        machines.await_served(CACHE, "key", b"key")?;
+        let stall = machines.stall_disk(CACHE)?;
+        let refusing = json!({"names": [{"pattern": "^key", "refuse": true}]});
+        apply(machines, with_http().options(refusing))?;
+        await_status(
+            machines,
+            4,
+            "the edge cache 10.0.0.4 needs help: its disk has stalled",
+        )?;
+        responds(curl("http://10.0.0.4/key"), 503)?;
+        drop(stall);
+        await_status(machines, 0, "tftp is healthy")?;
+        responds(curl("http://10.0.0.4/key"), 403)
+    })
+}
+
+#[test]
 fn handover_between_stalled_disks_leaves_the_group_down() -> anyhow::Result<()> {
     on_three(Setup::kv(), |machines| {
         machines.make_leader(1)?;

@@ -1,5 +1,6 @@
 //! Compares the configuration in force with the newest one in the log.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
@@ -23,7 +24,9 @@ impl Member {
             return Ok(RulesInForce(()));
         };
         let has_data = self.running().is_some_and(|running| !running.is_joining());
-        let is_current = has_data && in_force == stamp(self.applied.config().borrow().newest());
+        let is_current = has_data
+            && !self.hooks.is_storing_config.load(Relaxed)
+            && in_force == stamp(self.applied.config().borrow().newest());
         is_current.then_some(RulesInForce(())).ok_or(NoRules::Pending)
     }
 

@@ -1,6 +1,7 @@
 //! Reads and changes the group's configuration, and copies it to edge caches.
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -201,9 +202,11 @@ impl Node {
         loop {
             let next = versions.next().await?;
             let follows = self.config().borrow().version();
-            self.store_config(follows, &next)
-                .await
-                .map_err(|error| error.to_string())?;
+            let is_storing = &self.member.hooks.is_storing_config;
+            is_storing.store(true, Relaxed);
+            let stored = self.store_config(follows, &next).await;
+            is_storing.store(false, Relaxed);
+            stored.map_err(|error| error.to_string())?;
         }
     }
 }
