@@ -165,6 +165,21 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
 }
 
 #[test]
+fn leader_without_room_for_a_file_hands_over_to_one_that_stores_it() -> anyhow::Result<()> {
+    Setup::tftp().on_idle_machines(|machines| {
+        let _disk = Disk::small(&machines.data(1))?;
+        machines.start_all(1..=3)?;
+        machines.await_whole()?;
+        machines.make_leader(1)?;
+        let image = random_bytes(1, 70 * MIB);
+        ensure!(machines.put(2, "image", &image).is_err());
+        eventually("another leader stores the file", DEADLINE, || {
+            machines.put(2, "image", &image)
+        })
+    })
+}
+
+#[test]
 fn store_that_outgrows_its_disk_runs_on_and_starts_again() {
     let mut group = Group::prepare(Setup::kv().members(1).group_options()).unwrap();
     let disk = Disk::small(&group.member_dir("kv-0")).unwrap();

@@ -116,6 +116,8 @@ struct Inner<G: Group> {
     partials: Mutex<BTreeMap<UploadId, Arc<PartialUpload>>>,
     /// Notified when a partial upload is added to `partials`.
     upload_started: Notify,
+    /// Notified when the disk has refused new content.
+    write_failed: Notify,
     /// The number of the next upload. It starts at the time in microseconds, because a leader can restart within its term.
     next_upload: AtomicU64,
     received: Semaphore,
@@ -201,6 +203,7 @@ impl<G: Group> FilesOf<G> {
             flights: Mutex::default(),
             partials: Mutex::default(),
             upload_started: Notify::new(),
+            write_failed: Notify::new(),
             next_upload: u64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros())
                 .unwrap_or_default()
                 .into(),
@@ -301,7 +304,7 @@ impl<G: Group> FilesOf<G> {
         let permit = self.acquire(&self.inner.puts).await?;
         // Pin before the rename: afterwards the garbage collector could find the content unreferenced and delete it.
         let pin = self.pin(sealed.hash());
-        let stored = sealed.commit().await.map_err(PutError::Store)?;
+        let stored = sealed.commit().await.map_err(|error| self.not_stored(error))?;
         Ok(StagedFile {
             stored,
             _pin: pin,
@@ -506,6 +509,10 @@ impl<G: Group> FilesOf<G> {
     fn not_stored(&self, error: ContentError) -> PutError {
         match error {
             ContentError::TooLarge { .. } => self.too_large(),
+            ContentError::DiskFull { .. } | ContentError::Io { .. } => {
+                self.report_failed_write(&error);
+                PutError::Store(error)
+            }
             error => PutError::Store(error),
         }
     }

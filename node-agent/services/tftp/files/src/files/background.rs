@@ -44,6 +44,10 @@ const SCRUB_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Average read rate of a scrub (integrity check). It is a fraction of what any disk and one core can sustain.
 const SCRUB_BYTES_PER_SECOND: u64 = 16 << 20;
 
+const WRITES_HEALTH_PART: &str = "new content";
+/// How long after a failed write the disk is tried again. A leader has handed over by then.
+const PROBE_AFTER: Duration = Duration::from_secs(10);
+
 /// Backoff state of content whose fetch failed.
 #[derive(Debug, Clone)]
 struct Retry {
@@ -63,6 +67,7 @@ impl<G: Group> FilesOf<G> {
             () = self.keep_trash() => {}
             () = self.keep_expiring_orders() => {}
             () = self.keep_scrubbing() => {}
+            () = self.keep_probing_writes() => {}
             never = self.persist_uploads() => match never {},
         }
     }
@@ -137,6 +142,30 @@ impl<G: Group> FilesOf<G> {
                 () = changed => {}
                 () = self.inner.store.damage_found() => {}
                 () = sleep(next_retry.unwrap_or(RECHECK_EVERY).min(RECHECK_EVERY)) => {}
+            }
+        }
+    }
+
+    /// Lets another member lead, which may have a sound or larger disk.
+    pub(super) fn report_failed_write(&self, error: &ContentError) {
+        let alarm = format!("it could not store a file: {}", error_chain(error));
+        self.inner.group.health().avoid_leading(WRITES_HEALTH_PART, alarm);
+        self.inner.write_failed.notify_one();
+    }
+
+    /// Ends the alarm of [`Self::report_failed_write`] once the disk takes a file again.
+    async fn keep_probing_writes(&self) {
+        let probe = async || {
+            let mut writer = self.inner.store.writer(1).await?;
+            writer.write(vec![0].into()).await?;
+            writer.seal().await
+        };
+        loop {
+            self.inner.write_failed.notified().await;
+            sleep(PROBE_AFTER).await;
+            match probe().await {
+                Ok(_) => self.inner.group.health().well(WRITES_HEALTH_PART),
+                Err(_) => self.inner.write_failed.notify_one(),
             }
         }
     }

@@ -37,7 +37,7 @@ impl<G: Group> FilesOf<G> {
         self.inner.group.expect_commit();
         let began = Instant::now();
         let (pins, is_replicated) = tokio::join!(self.store_all(contents.clone()), self.send_all(contents));
-        let pins = pins.map_err(PutError::Store)?;
+        let pins = pins.map_err(|error| self.not_stored(error))?;
         let files = Vec::from_iter(files.into_iter().zip(&pins).map(|((path, bytes), pin)| NewFile {
             path,
             content: pin.hash,

@@ -19,17 +19,18 @@ impl<G: Group> FilesOf<G> {
     /// On a disk error, or when no majority stores the content in time.
     pub async fn store_rendered(&self, bytes: Bytes) -> Result<RenderedContentOf<G>, PutError> {
         let _permit = self.acquire(&self.inner.puts).await?;
+        let failed = |error| self.not_stored(error);
         let mut writer = self
             .inner
             .store
             .writer(bytes.len() as u64)
             .await
-            .map_err(PutError::Store)?;
-        writer.write(bytes).await.map_err(PutError::Store)?;
-        let sealed = writer.seal().await.map_err(PutError::Store)?;
+            .map_err(failed)?;
+        writer.write(bytes).await.map_err(failed)?;
+        let sealed = writer.seal().await.map_err(failed)?;
         // Pin before the rename: afterwards the garbage collector could find the content unreferenced and delete it.
         let pin = self.pin(sealed.hash());
-        let (content, size) = sealed.commit().await.map_err(PutError::Store)?;
+        let (content, size) = sealed.commit().await.map_err(failed)?;
         self.replicate(content, size).await?;
         Ok(RenderedContentOf {
             content,
