@@ -67,6 +67,9 @@ const LOSING: [(&str, &str); 9] = [
     ("service.sources", "removes the files of all sources"),
 ];
 
+/// What a rule's lapse does.
+const EFFECT: &str = "lets more clients or names past the rules";
+
 impl Lapse {
     /// The lapse of a whole field.
     #[must_use]
@@ -106,6 +109,13 @@ impl Lapse {
                 }
             }
         }
+        let [before, after] = [current, next].map(|config| ReadRules::refusing_lines(config).count());
+        if after < before && next.files.contains_key(MAP_FILE) && has(next, MAP_FILE) {
+            lapses.push(Self {
+                is_partial: true,
+                ..Self::new(MAP_FILE, EFFECT, true)
+            });
+        }
         if restricts(NAMES) {
             lapses.extend(of_rules(
                 current,
@@ -141,7 +151,6 @@ fn is_blank(value: &Value) -> bool {
 /// The rules of the list `option` that stay, but lose one of their `fields`. The first of these identifies a rule. Without
 /// such a rule, a list that has fewer access rules than before lapses as a whole.
 fn of_rules(current: &GroupConfig, next: &GroupConfig, option: &str, fields: &[&str]) -> Vec<Lapse> {
-    const EFFECT: &str = "lets more clients or names past the rules";
     let is_in = |config: &GroupConfig, rule: &Value| config.items(option).any(|other| other == rule);
     let (key, mut lapses) = (fields[0], Vec::new());
     // A rule that refuses only becomes stricter by matching more.
@@ -162,8 +171,7 @@ fn of_rules(current: &GroupConfig, next: &GroupConfig, option: &str, fields: &[&
             lapses.push(Lapse::new(&format!("{option}.{index}.{field}"), EFFECT, true));
         }
     }
-    let restricts =
-        |rule: &&Value| rule["refuse"] == true || rule["writeOnly"] == true || !rule["users"].is_null();
+    let restricts = |rule: &&Value| ReadRules::restricts(rule);
     let [before, after] = [current, next].map(|config| config.items(option).filter(restricts).count());
     if lapses.is_empty() && after < before && next.options.contains_key(option) {
         lapses.push(Lapse {
@@ -227,6 +235,27 @@ mod tests {
                 expected,
                 "{before} to {after}"
             );
+        }
+    }
+
+    #[test]
+    fn dropped_rewrite_to_the_clients_own_file_or_refusing_line_is_a_lapse() {
+        let names = |rules: Value| serde_json::from_value(json!({"options": {NAMES: rules}})).unwrap();
+        let map = |text: &str| {
+            let mut config = GroupConfig::default();
+            config.store(MAP_FILE, text.to_owned());
+            config
+        };
+        let (own, other) = (
+            json!({"pattern": "a", "to": ["${address}"]}),
+            json!({"pattern": "b", "refuse": true}),
+        );
+        for (before, after, count) in [
+            (names(json!([own, other])), names(json!([other])), 1),
+            (map("r a b\na key\n"), map("r a b\n"), 1),
+            (map("r a b\na key\n"), map("a keys\n"), 0),
+        ] {
+            assert_eq!(Lapse::between(&before, &after).len(), count, "{after:?}");
         }
     }
 }

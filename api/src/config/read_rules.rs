@@ -31,8 +31,8 @@ impl ReadRules {
         let can_refuse = config.options.contains_key(MAP_FILE)
             || config
                 .items(NAMES)
-                .any(|rule| rule["refuse"] == true || !rule["users"].is_null() || confines(rule))
-            || config.items(UPLOADS).any(|rule| rule["writeOnly"] == true);
+                .chain(config.items(UPLOADS))
+                .any(Self::restricts);
         let mut own = GroupConfig::default();
         own.options.insert("service.kind".to_owned(), "tftp".into());
         for option in Self::OPTIONS {
@@ -48,6 +48,25 @@ impl ReadRules {
         can_refuse.then(|| Self {
             prefix: String::new(),
             config: own,
+        })
+    }
+
+    /// Whether an item of `names` or `uploads` keeps some client from some file.
+    #[must_use]
+    pub fn restricts(rule: &Value) -> bool {
+        rule["refuse"] == true || rule["writeOnly"] == true || !rule["users"].is_null() || confines(rule)
+    }
+
+    /// The flags and the pattern of each line of the stored map file that aborts a request.
+    pub fn refusing_lines(config: &GroupConfig) -> impl Iterator<Item = String> {
+        let text = config
+            .files
+            .get(MAP_FILE)
+            .map_or("", |text| text.trim_start_matches('\u{feff}'));
+        text.lines().filter_map(|line| {
+            let mut words = line.split_whitespace();
+            let (flags, pattern) = (words.next()?, words.next()?);
+            (flags.contains('a') && !flags.contains('#')).then(|| format!("{flags} {pattern}"))
         })
     }
 

@@ -31,15 +31,6 @@ pub(super) fn closing_options(config: &GroupConfig) -> impl Iterator<Item = Stri
         .map(str::to_owned)
 }
 
-/// The flags and the pattern of each line of the map file that aborts a request.
-fn refusing_lines(config: &GroupConfig) -> impl Iterator<Item = String> {
-    file_text(config, MAP_FILE).lines().filter_map(|line| {
-        let mut words = line.split_whitespace();
-        let (flags, pattern) = (words.next()?, words.next()?);
-        (flags.contains('a') && !flags.contains('#')).then(|| base::printable(&format!("{flags} {pattern}")))
-    })
-}
-
 /// The content of the file that `option` names; empty if it names none.
 pub(super) fn file_text<'a>(config: &'a GroupConfig, option: &str) -> &'a str {
     config
@@ -59,9 +50,9 @@ pub fn effects(
     files_of: &dyn Fn(&str) -> Option<usize>,
 ) -> Vec<String> {
     // The items of these lists are named one by one below.
-    let lapses = Lapse::between(current, next)
-        .into_iter()
-        .filter(|lapse| ![NAMES, UPLOADS, SOURCES, ADDRESSES].contains(&lapse.field.as_str()));
+    let lapses = Lapse::between(current, next).into_iter().filter(|lapse| {
+        ![NAMES, UPLOADS, SOURCES, ADDRESSES].contains(&lapse.field.as_str()) && !lapse.is_partial
+    });
     let mut effects = Vec::from_iter(lapses.map(|lapse| lapse.effect.to_owned()));
     if next.options.contains_key(TOKENS) && !current.options.contains_key(TOKENS) {
         effects.push("refuses all clients without a token".to_owned());
@@ -76,9 +67,9 @@ pub fn effects(
         ));
     }
     if next.files.contains_key(MAP_FILE) {
-        let kept = Vec::from_iter(refusing_lines(next));
-        let lost = refusing_lines(current).filter(|line| !kept.contains(line));
-        effects.extend(lost.map(|line| format!("removes the map file's line `{line}`")));
+        let kept = Vec::from_iter(ReadRules::refusing_lines(next));
+        let lost = ReadRules::refusing_lines(current).filter(|line| !kept.contains(line));
+        effects.extend(lost.map(|line| format!("removes the map file's line `{}`", base::printable(&line))));
     }
     for prefix in gone(write_only(current), write_only(next)) {
         effects.push(format!(
@@ -106,9 +97,7 @@ fn gone<'a>(
 }
 
 fn access_rules(config: &GroupConfig) -> impl Iterator<Item = &Value> {
-    config
-        .items(NAMES)
-        .filter(|rule| rule["refuse"] == true || !rule["users"].is_null())
+    config.items(NAMES).filter(|rule| ReadRules::restricts(rule))
 }
 
 fn write_only(config: &GroupConfig) -> impl Iterator<Item = &Value> {
