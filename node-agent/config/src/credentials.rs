@@ -18,6 +18,27 @@ pub(super) fn revives(option: &str, own: &GroupConfig, current: &GroupConfig, ea
     })
 }
 
+/// What a member's `own` files would open or delete through something that is missing inside the file of `option`.
+pub(super) fn lapse(option: &str, own: &GroupConfig, group: &GroupConfig) -> Option<String> {
+    let is_emptied = serde_json::from_str::<[Value; 0]>(file_text(own, option)).is_ok();
+    let [own, group] = [own, group].map(|config| entries(config, option));
+    if option == USERS && is_emptied && !group.is_empty() {
+        return Some(format!(
+            "{option} is empty, which deletes its accounts and frees their nicks"
+        ));
+    }
+    let has = |entries: &[Value], name: &Value, wanted: &str| {
+        entries
+            .iter()
+            .any(|entry| entry["name"] == *name && entry["prefix"].as_str().unwrap_or_default() == wanted)
+    };
+    let widened = group.iter().filter(|_| option == TOKENS).find(|former| {
+        let (name, prefix) = (&former["name"], former["prefix"].as_str().unwrap_or_default());
+        !has(&own, name, prefix) && has(&own, name, "") && !has(&group, name, "")
+    });
+    widened.map(|_| format!("a prefix in {option} is missing or empty, which gives its token all keys"))
+}
+
 /// The group's `option` without the names that a member's `own` files lack; `None` if they lack none.
 pub(super) fn after_removals(option: &str, own: &GroupConfig, group: &GroupConfig) -> Option<GroupConfig> {
     let (own, mut next) = (entries(own, option), GroupConfig::default());
@@ -25,8 +46,9 @@ pub(super) fn after_removals(option: &str, own: &GroupConfig, group: &GroupConfi
         .into_iter()
         .partition(|entry| has_name(&own, entry));
     match option {
-        // An empty list would admit every host name.
+        // An empty list would admit every host name, or free every nick.
         CLIENT_HOSTS if kept.is_empty() => return None,
+        USERS if kept.is_empty() && removed.first()?.is_object() => return None,
         CLIENT_HOSTS => drop(next.options.insert(option.to_owned(), kept.into())),
         TOKENS => next.store(option, format!("{:#}\n", json!({"tokens": kept}))),
         _ if removed.first()?.is_object() => next.store(option, format!("{:#}\n", json!(kept))),

@@ -18,7 +18,7 @@ use operator_api::config::read_rules::ReadRules;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use crate::credentials::{CREDENTIALS, after_removals};
+use crate::credentials::{CREDENTIALS, after_removals, lapse};
 use crate::effects::{ADDRESSES, effects};
 use crate::writers::{SOURCES, Writers};
 
@@ -157,8 +157,8 @@ pub(super) fn compare(baseline: Option<Digests>, facts: &Facts<'_>) -> Compariso
             !baseline.contains_key(option) && !facts.is_commanded(option) && has_rules(facts.group, option)
         });
         edit.held = facts.why_held(&options, &unseen, &found);
-        if edit.held.is_none() && unseen.contains(&unit) && (facts.revives)(&unit) {
-            facts.keep_only_removals(&unit, &mut edit);
+        if edit.held.is_none() && CREDENTIALS.contains(&unit.as_str()) {
+            facts.keep_only_removals(&unit, unseen.contains(&unit), &mut edit);
         }
         edit.options = options;
         found.edits.push(edit);
@@ -196,9 +196,13 @@ impl Facts<'_> {
         }
     }
 
-    /// Reduces the `edit` of a list of credentials to its removals, or holds it if it has none.
-    fn keep_only_removals(&self, option: &str, edit: &mut Edit) {
-        let why = format!("{option} would open access that the group has closed");
+    /// If the `edit` of a list of credentials opens access by a slip, reduces it to its removals, or holds it if it has none.
+    fn keep_only_removals(&self, option: &str, is_unseen: bool, edit: &mut Edit) {
+        let revival = (is_unseen && (self.revives)(option))
+            .then(|| format!("{option} would open access that the group has closed"));
+        let Some(why) = revival.or_else(|| lapse(option, self.own, self.group)) else {
+            return;
+        };
         match after_removals(option, self.own, self.group) {
             Some(values) => edit.values = values,
             None => edit.held = Some(unless_meant(&why)),

@@ -199,6 +199,45 @@ fn file_with_a_revoked_token_revokes_another_and_revives_none() {
 }
 
 #[test]
+fn missing_prefix_or_emptied_list_is_held_and_holds_up_no_revocation() {
+    let file = |option, content: Value| {
+        let mut config = GroupConfig::default();
+        config.store(option, format!("{content:#}\n"));
+        config
+    };
+    let tokens = |entries: Value| file(TOKENS, json!({"tokens": entries}));
+    let users = |entries: Value| file("service.usersFile", entries);
+    let (narrow, wide, other) = (
+        json!({"name": "a", "prefix": "a/"}),
+        json!({"name": "a"}),
+        json!({"name": "b"}),
+    );
+    for (before, own, committed) in [
+        (tokens(json!([narrow])), tokens(json!([wide])), None),
+        (
+            tokens(json!([narrow, other])),
+            tokens(json!([wide])),
+            Some(tokens(json!([narrow]))),
+        ),
+        (
+            tokens(json!([narrow])),
+            tokens(json!([narrow, wide])),
+            Some(tokens(json!([narrow, wide]))),
+        ),
+        (
+            tokens(json!([narrow])),
+            tokens(json!([])),
+            Some(tokens(json!([]))),
+        ),
+        (users(json!([{"nick": "a"}])), users(json!([])), None),
+    ] {
+        let found = Group::of_files(&before).compare(Some(baseline_of(&before)), &own);
+        let edit = found.edits.into_iter().find(|edit| edit.held.is_none());
+        assert_eq!(edit.map(|edit| edit.values), committed, "{own:?}");
+    }
+}
+
+#[test]
 fn files_revoke_a_restored_token_although_a_command_had_applied_them() {
     let mut group = Group::of_files(&with_tokens("ab"));
     group.commit(Writer::Apply, &[TOKENS.to_owned()].into(), &with_tokens("ab"));
