@@ -90,6 +90,23 @@ fn apply_input(machines: &Machines, config: Value) -> anyhow::Result<(i32, Strin
     command(machines, "config apply @", config)
 }
 
+/// Gives these machines a tokens file with these names.
+fn write_tokens(machines: &Machines, numbers: &[usize], names: &[&str]) -> anyhow::Result<()> {
+    let token = |name: &&str| json!({"name": name, "token": name.repeat(8), "access": "read"});
+    let text = json!({"tokens": Vec::from_iter(names.iter().map(token))}).to_string();
+    numbers
+        .iter()
+        .try_for_each(|number| machines.write_file(*number, "tokens", &text).map(drop))
+}
+
+/// Waits until the first machine responds with `status` to a token of [`write_tokens`].
+fn await_token(name: &str, status: u16) -> anyhow::Result<()> {
+    eventually(&format!("{name} gets {status}"), DEADLINE, || {
+        let read = curl("http://10.0.0.1:2391/v1/kv/a?consistent=false");
+        responds(read.token(&name.repeat(8)), status)
+    })
+}
+
 fn block_all(machines: &Machines, matching: &str) -> anyhow::Result<()> {
     ALL.iter()
         .try_for_each(|&number| machines.block(number, matching))

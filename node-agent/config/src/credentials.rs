@@ -63,6 +63,12 @@ pub(super) fn after_removals(option: &str, own: &GroupConfig, group: &GroupConfi
     (!removed.is_empty()).then_some(next)
 }
 
+/// Whether `option` in `next` has fewer entries than in `group`, and no others.
+pub(super) fn only_removes(option: &str, next: &GroupConfig, group: &GroupConfig) -> bool {
+    let [next, group] = [next, group].map(|config| entries(config, option));
+    next.len() < group.len() && next.iter().all(|entry| group.contains(entry))
+}
+
 /// The objects of a tokens file or a hub's users file, the lines of a boot server's, or the host names.
 fn entries(config: &GroupConfig, option: &str) -> Vec<Value> {
     let text = file_text(config, option);

@@ -18,7 +18,7 @@ use operator_api::config::read_rules::ReadRules;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use crate::credentials::{CREDENTIALS, after_removals, lapse};
+use crate::credentials::{CREDENTIALS, after_removals, lapse, only_removes};
 use crate::effects::{ADDRESSES, effects};
 use crate::writers::{SOURCES, Writers};
 
@@ -70,7 +70,7 @@ pub struct Comparison {
     /// The unedited options that other members' files or a rollback have changed since.
     pub stale: Digests,
     /// The unedited options that a command has changed since.
-    pub overridden: BTreeSet<String>,
+    pub overridden: Digests,
 }
 
 /// Options that the group takes together or not at all.
@@ -84,6 +84,8 @@ pub struct Edit {
     pub votes: Digests,
     /// Whether it changes credentials, so that absent members do not count.
     pub is_urgent: bool,
+    /// Whether it only removes credentials. A member whose files never had them then agrees without an edit.
+    pub is_revocation: bool,
     /// Why it must not be committed.
     pub held: Option<String>,
     /// Whether it replaces rules that these files never had, as after a restore. These then stay in force too.
@@ -124,7 +126,7 @@ pub(super) fn compare(baseline: Option<Digests>, facts: &Facts<'_>) -> Compariso
         } else if !facts.is_commanded(&option) {
             found.stale.extend([vote(&option)]);
         } else if mine.is_some() || facts.is_complete {
-            found.overridden.insert(option);
+            found.overridden.extend([vote(&option)]);
         }
     }
     for (unit, mut options) in units.into_iter().rev() {
@@ -159,6 +161,7 @@ pub(super) fn compare(baseline: Option<Digests>, facts: &Facts<'_>) -> Compariso
         edit.held = facts.why_held(&options, &unseen, &found);
         if edit.held.is_none() && CREDENTIALS.contains(&unit.as_str()) {
             facts.keep_only_removals(&unit, unseen.contains(&unit), &mut edit);
+            edit.is_revocation = only_removes(&unit, &edit.values, facts.group);
         }
         edit.options = options;
         found.edits.push(edit);
@@ -238,7 +241,7 @@ impl Facts<'_> {
             })
         };
         let unprotected = || {
-            let mut differing = found.stale.keys().chain(&found.overridden);
+            let mut differing = found.stale.keys().chain(found.overridden.keys());
             let rules = differing.find(|option| options.contains(SOURCES) && has_rules(self.own, option))?;
             Some(format!(
                 "the group does not have the file's {rules}, which may protect its sources"

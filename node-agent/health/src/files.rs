@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use member_config::Digests;
+use member_config::{Digests, Edit};
 use operator_api::verdict::{Finding, Reason};
 use serde::{Deserialize, Serialize};
 
@@ -17,13 +17,18 @@ pub struct FilesReport {
     edits: Digests,
     /// See [`member_config::Comparison::stale`].
     pub stale: Digests,
+    overridden: Digests,
     notices: Vec<String>,
 }
 
 impl FilesReport {
-    /// Whether the member has an edit with exactly these votes.
-    pub fn has(&self, votes: &Digests) -> bool {
-        self.whole_edits.contains(votes) || self.edits == *votes
+    /// Whether the member's files ask for this edit too.
+    pub fn has(&self, edit: &Edit) -> bool {
+        let is_unedited =
+            |(option, digest)| self.stale.get(option).or(self.overridden.get(option)) == Some(digest);
+        self.whole_edits.contains(&edit.votes)
+            || self.edits == edit.votes
+            || edit.is_revocation && edit.votes.iter().all(is_unedited)
     }
 }
 
@@ -48,6 +53,7 @@ impl Monitor {
             whole_edits: votes.clone().collect(),
             edits: votes.flatten().collect(),
             stale: found.stale.clone(),
+            overridden: found.overridden.clone(),
             notices: self.0.recent.lock().notices.clone(),
         }
     }

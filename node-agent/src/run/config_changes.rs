@@ -144,7 +144,7 @@ fn report_differences(live: &LiveConfig, monitor: &Monitor) -> Option<String> {
 async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool, size: usize) -> Problems {
     let (files, mut problems) = (live.compared(), Problems::new());
     for edit in &files.found.edits {
-        let tally = monitor.tally(size, |_, other| other.has(&edit.votes));
+        let tally = monitor.tally(size, |_, other| other.has(edit));
         let (patience, why) = match &edit.held {
             Some(why) => (GRACE, why.clone()),
             None if is_local || edit.votes.is_empty() || tally.is_majority(edit.is_urgent) => {
@@ -174,7 +174,7 @@ async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool, size
         files
             .found
             .overridden
-            .iter()
+            .keys()
             .map(|option| (Duration::MAX, option)),
     ) {
         differing.entry(patience).or_default().push(option.clone());

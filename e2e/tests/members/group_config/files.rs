@@ -113,6 +113,36 @@ fn server_and_witness_revoke_a_token_beside_a_refused_edit() -> anyhow::Result<(
     })
 }
 
+/// Runs a test on a store whose members' tokens files have `ops`.
+fn with_tokens(test: impl FnOnce(&mut Machines) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    on_three(Setup::kv(), |machines| {
+        write_tokens(machines, &ALL, &["ops"])?;
+        deploy(
+            machines,
+            &Setup::kv().options(json!({"tokensFile": "/var/lib/quorate/tokens"})),
+        )?;
+        await_token("old", 401)?;
+        test(machines)
+    })
+}
+
+#[test]
+fn token_that_is_in_no_members_file_any_more_is_revoked() -> anyhow::Result<()> {
+    with_tokens(|machines| {
+        write_tokens(machines, &[1], &["ops", "old"])?;
+        machines.cli(&format!("config apply {CONFIG_FILE}"))?;
+        await_token("old", 200)?;
+        // The first machine has then compared its file with the applied version.
+        await_status(
+            machines,
+            0,
+            "10.0.0.2, 10.0.0.3: this machine's files have another service.tokensFile",
+        )?;
+        write_tokens(machines, &[1], &["ops"])?;
+        await_token("old", 401)
+    })
+}
+
 #[test]
 fn edit_of_a_tried_option_is_committed_and_outlasts_the_rollback() -> anyhow::Result<()> {
     on_three(rule("old"), |machines| {

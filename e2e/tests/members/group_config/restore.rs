@@ -21,41 +21,28 @@ fn restore(machines: &mut Machines, setup: Setup) -> anyhow::Result<()> {
 fn outdated_tokens_file_revives_no_token() -> anyhow::Result<()> {
     on_three(Setup::kv(), |machines| {
         let store = || Setup::kv().options(json!({"tokensFile": "/var/lib/quorate/tokens"}));
-        let write_tokens = |machines: &Machines, numbers: &[usize], names: &[&str]| {
-            let token = |name: &&str| json!({"name": name, "token": name.repeat(8), "access": "read"});
-            let text = json!({"tokens": Vec::from_iter(names.iter().map(token))}).to_string();
-            numbers
-                .iter()
-                .try_for_each(|number| fs::write(machines.disk(*number).join("tokens"), &text))
-        };
-        let await_response = |name: &str, status: u16| {
-            eventually(&format!("{name} gets {status}"), DEADLINE, || {
-                let read = curl("http://10.0.0.1:2391/v1/kv/a?consistent=false");
-                responds(read.token(&name.repeat(8)), status)
-            })
-        };
         write_tokens(machines, &ALL, &["ops", "old"])?;
         for number in ALL {
             machines.configure(number, &file(store()))?;
             machines.start_configured(number)?;
         }
         await_history(machines, "service.tokensFile")?;
-        await_response("old", 200)?;
+        await_token("old", 200)?;
         write_tokens(machines, &ALL, &["ops"])?;
-        await_response("old", 401)?;
+        await_token("old", 401)?;
         back_up(machines)?;
 
         write_tokens(machines, &[1], &["ops", "old"])?;
         restore(machines, store())?;
-        await_response("ops", 200)?;
-        await_response("old", 401)?;
+        await_token("ops", 200)?;
+        await_token("old", 401)?;
         await_status(machines, 4, "would open access that the group has closed")?;
 
         // A file that is newer than the backup still revokes a token.
         write_tokens(machines, &[1], &["new"])?;
         restore(machines, store())?;
-        await_response("new", 200)?;
-        await_response("ops", 401)
+        await_token("new", 200)?;
+        await_token("ops", 401)
     })
 }
 

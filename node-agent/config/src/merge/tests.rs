@@ -357,7 +357,7 @@ impl Site {
         for Machine { files, found, .. } in self.up() {
             for option in &files.changes(&group.config) {
                 let is_finding = found.stale.contains_key(option)
-                    || found.overridden.contains(option)
+                    || found.overridden.contains_key(option)
                     || found.edits.iter().any(|edit| edit.options.contains(option));
                 assert!(is_finding, "seed {seed}: {option} differs silently");
             }
