@@ -42,6 +42,8 @@ pub(super) struct Facts<'a> {
     pub(super) unreadable: &'a [(&'static str, String)],
     pub(super) group: &'a GroupConfig,
     pub(super) writers: &'a Writers,
+    /// The options that are being tried. An equal edit of the files must outlast their rollback.
+    pub(super) tried: &'a [String],
     /// Whether this option in `own` has a credential that the group has revoked.
     pub(super) revives: &'a dyn Fn(&str) -> bool,
     /// A digest that other members may see.
@@ -115,6 +117,8 @@ pub(super) fn compare(baseline: Option<Digests>, facts: &Facts<'_>) -> Compariso
         let [before, mine, ours] = [&baseline, &own, &group].map(|digests| digests.get(&option).cloned());
         if facts.why_unreadable(&option).is_some() && ours.is_some() && facts.is_commanded(&option) {
             // The group stores the content, so the machine need not keep a file that a command has replaced.
+        } else if mine == ours && facts.tried.contains(&option) {
+            // The baseline stays, so that this is still an edit after a rollback.
         } else if mine == ours {
             baseline.remove(&option);
             baseline.extend(mine.map(|digest| (option, digest)));

@@ -88,6 +88,7 @@ impl LiveConfig {
                     unreadable: &unreadable,
                     group,
                     writers: &version.writers,
+                    tried: &self.tried_options(version),
                     revives: &|option| self.is_outdated(option, &config, group),
                     digest: &|text| self.keys().digest(text),
                 };

@@ -107,6 +107,14 @@ impl LiveConfig {
         Some((to + 1, at_ms.saturating_sub(self.node().wall_ms()) / 1000))
     }
 
+    /// The options that `version` rolls back unless it is confirmed.
+    pub(super) fn tried_options(&self, version: &Version) -> Vec<String> {
+        match version.rollback {
+            Rollback::UnlessConfirmed { to, .. } => self.version(to + 1).unwrap_or_default().changed,
+            _ => Vec::new(),
+        }
+    }
+
     /// Notes whether clients are locked out now. A change that is made then is not blamed for it.
     pub fn note_outage(&self, has_outage: bool) {
         self.0.state.send_modify(|state| state.has_outage = has_outage);

@@ -31,6 +31,7 @@ struct Group {
     writers: Writers,
     /// Whether the files have a credential that the group has revoked.
     revives: bool,
+    tried: Vec<String>,
 }
 
 impl Group {
@@ -39,6 +40,7 @@ impl Group {
             config: config.clone(),
             writers: Writers::of_files(config, &BTreeSet::new()),
             revives: false,
+            tried: Vec::new(),
         }
     }
 
@@ -53,6 +55,7 @@ impl Group {
                 unreadable: &[],
                 group,
                 writers,
+                tried: &self.tried,
                 revives: &|_| self.revives,
                 digest: &str::to_owned,
             },
@@ -235,6 +238,17 @@ fn missing_prefix_or_emptied_list_is_held_and_holds_up_no_revocation() {
         let edit = found.edits.into_iter().find(|edit| edit.held.is_none());
         assert_eq!(edit.map(|edit| edit.values), committed, "{own:?}");
     }
+}
+
+#[test]
+fn revocation_in_the_files_outlasts_the_rollback_of_the_same_one_on_trial() {
+    let (before, own) = (Group::of_files(&with_tokens("ab")), with_tokens("a"));
+    let mut trial = before.clone();
+    trial.commit(Writer::Apply, &[TOKENS.to_owned()].into(), &own);
+    trial.tried = vec![TOKENS.to_owned()];
+    let meanwhile = trial.compare(Some(baseline_of(&before.config)), &own);
+    assert_eq!(outcome(&meanwhile), "-");
+    assert_eq!(outcome(&before.compare(Some(meanwhile.baseline), &own)), "urgent");
 }
 
 #[test]
