@@ -25,6 +25,9 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// thirds.
 const HELP_AFTER: (i64, i64) = (19, 20);
 
+/// By how much the issuer's clock may be ahead of this machine's.
+const CLOCK_SKEW_SECONDS: i64 = 60;
+
 /// The metrics of a member's certificates.
 #[derive(Debug)]
 pub struct Certificates {
@@ -105,30 +108,47 @@ impl Certificates {
 
     /// Updates the metrics and the expiry alarm of one certificate. If its file is unreadable, the previous values
     /// stay; the TLS code reports that error.
-    fn note(&self, shown: &ServedCertificate, life: Option<Validity>, now: Timestamp, health: &Health) {
-        let Some(life) = life else { return };
+    fn note(&self, shown: &ServedCertificate, life: Option<[Validity; 2]>, now: Timestamp, health: &Health) {
+        let Some([own, life]) = life else { return };
         self.from.with_label_values(&[shown.to]).set(life.from);
         self.until.with_label_values(&[shown.to]).set(life.until);
         let part = format!("certificate for {}", shown.to);
         let now = now.as_second();
-        if !life.is_past(HELP_AFTER, now) {
-            return health.well(part);
-        }
-        let at = Timestamp::from_second(life.until).unwrap_or(Timestamp::MAX);
-        let (to, file) = (shown.to, &shown.file);
-        let alarm = |ends| format!("the TLS certificate for {to} {ends} at {at}: put a new one into {file}");
-        match (life.until > now, shown.is_needed) {
-            (true, _) => health.trouble(part, alarm("expires")),
-            (false, false) => health.trouble(part, alarm("has expired")),
-            (false, true) => health.ineligible(part, alarm("has expired")),
+        let (event, at) = match () {
+            () if life.until <= now => ("has expired", life.until),
+            () if life.from > now + CLOCK_SKEW_SECONDS => ("only becomes valid", life.from),
+            () if life.is_past(HELP_AFTER, now) => ("expires", life.until),
+            () => return health.well(part),
+        };
+        let (to, file, at) = (
+            shown.to,
+            &shown.file,
+            Timestamp::from_second(at).unwrap_or(Timestamp::MAX),
+        );
+        let which = if own == life {
+            "certificate"
+        } else {
+            "certificate chain"
+        };
+        let alarm = format!("the TLS {which} for {to} {event} at {at}: put a new one into {file}");
+        // Clients may know a way around an expired intermediate certificate.
+        match shown.is_needed && own.until <= now {
+            true => health.ineligible(part, alarm),
+            false => health.trouble(part, alarm),
         }
     }
 }
 
-/// The validity period of the first certificate in a file, which is the member's own.
-fn life(file: &TextInput) -> Option<Validity> {
+/// The validity periods of the member's own certificate, which is the first in a file, and of the whole chain.
+fn life(file: &TextInput) -> Option<[Validity; 2]> {
     let chain = certificates(&file.read(FILE_BYTES_MAX).ok()?, "certificate").ok()?;
-    Validity::of(&chain[0])
+    let own = Validity::of(&chain[0])?;
+    let periods = chain.iter().filter_map(|certificate| Validity::of(certificate));
+    let whole = periods.fold(own, |both, next| Validity {
+        from: both.from.max(next.from),
+        until: both.until.min(next.until),
+    });
+    Some([own, whole])
 }
 
 #[cfg(test)]
@@ -181,5 +201,19 @@ mod tests {
         let text = TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
         let until = r#"quorate_certificate_not_after_timestamp_seconds{shown_to="clients"} 1775865600"#;
         assert!(text.contains(until), "{text}");
+
+        assert!(
+            alarm_at("2025-12-31T23:00:00Z")
+                .unwrap()
+                .contains("only becomes valid")
+        );
+        params.not_after = date_time_ymd(2026, 2, 1);
+        let intermediate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        fs::write(&file, certificate.pem() + &intermediate.pem()).unwrap();
+        assert!(
+            alarm_at("2026-02-02T00:00:00Z")
+                .unwrap()
+                .contains("chain for clients has expired")
+        );
     }
 }
