@@ -38,6 +38,8 @@ pub(super) struct Facts<'a> {
     pub(super) written: &'a Value,
     /// Whether an administrator keeps the service's options in that file, and not only in flags.
     pub(super) is_complete: bool,
+    /// Whether `quorate-agent local` has written the file from its command line.
+    pub(super) is_local: bool,
     /// The options whose files cannot be read, each with the reason.
     pub(super) unreadable: &'a [(&'static str, String)],
     pub(super) group: &'a GroupConfig,
@@ -234,7 +236,10 @@ impl Facts<'_> {
         let mut next = self.group.clone();
         options.iter().for_each(|option| next.copy(option, self.own));
         let unstated = Lapse::between(self.group, &next).into_iter().find(|lapse| {
-            let ends_service = self.is_complete && [SOURCES, ADDRESSES].contains(&lapse.field.as_str());
+            // A command line that no longer has a flag states that.
+            let is_of_flag =
+                self.is_local || !self.is_complete && self.writers.of(&lapse.field).contains(&Writer::Flags);
+            let ends_service = !is_of_flag && [SOURCES, ADDRESSES].contains(&lapse.field.as_str());
             (lapse.opens || ends_service) && !lapse.is_stated_in(self.written)
         });
         let undone = || {

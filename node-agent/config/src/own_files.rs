@@ -85,6 +85,7 @@ impl LiveConfig {
                     own: &config,
                     written: &written,
                     is_complete: own.deployment() == Deployment::Machine && written["service"].is_object(),
+                    is_local: own.deployment() == Deployment::Local,
                     unreadable: &unreadable,
                     group,
                     writers: &version.writers,

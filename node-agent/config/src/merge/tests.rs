@@ -32,6 +32,7 @@ struct Group {
     /// Whether the files have a credential that the group has revoked.
     revives: bool,
     tried: Vec<String>,
+    is_complete: bool,
 }
 
 impl Group {
@@ -41,6 +42,7 @@ impl Group {
             writers: Writers::of_files(config, &BTreeSet::new()),
             revives: false,
             tried: Vec::new(),
+            is_complete: true,
         }
     }
 
@@ -51,7 +53,8 @@ impl Group {
             &Facts {
                 own,
                 written: &Value::Null,
-                is_complete: true,
+                is_complete: self.is_complete,
+                is_local: false,
                 unreadable: &[],
                 group,
                 writers,
@@ -249,6 +252,21 @@ fn revocation_in_the_files_outlasts_the_rollback_of_the_same_one_on_trial() {
     let meanwhile = trial.compare(Some(baseline_of(&before.config)), &own);
     assert_eq!(outcome(&meanwhile), "-");
     assert_eq!(outcome(&before.compare(Some(meanwhile.baseline), &own)), "urgent");
+}
+
+#[test]
+fn file_without_its_service_section_drops_no_source_but_a_removed_flag_does() {
+    let mut config = GroupConfig::default();
+    set(&mut config, SOURCES, 1);
+    for (flags, expected) in [(BTreeSet::new(), "held"), ([SOURCES.to_owned()].into(), "edit")] {
+        let group = Group {
+            writers: Writers::of_files(&config, &flags),
+            is_complete: false,
+            ..Group::of_files(&config)
+        };
+        let found = group.compare(Some(baseline_of(&config)), &GroupConfig::default());
+        assert_eq!(outcome(&found), expected);
+    }
 }
 
 #[test]
