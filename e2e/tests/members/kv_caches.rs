@@ -224,6 +224,48 @@ fn cache_on_an_old_copy_of_its_disk_loses_no_later_offline_write() -> anyhow::Re
 }
 
 #[test]
+fn clone_of_a_cache_loses_neither_its_own_offline_writes_nor_those_on_the_copied_disk() -> anyhow::Result<()>
+{
+    with_one_member(|machines| {
+        let (data, copy) = (machines.data(CACHE), machines.disk(CACHE).join("copy"));
+        let start_as = |machines: &mut Machines, name: &str| {
+            machines.edit(CACHE, |file| file["name"] = name.into())?;
+            machines.start_configured(CACHE)
+        };
+        machines.kill(1);
+        queue("copied")?;
+        machines.kill(CACHE);
+        ensure!(
+            std::process::Command::new("cp")
+                .arg("-a")
+                .args([&data, &copy])
+                .status()?
+                .success()
+        );
+        start_as(machines, "clone")?;
+        queue("earlier")?;
+        machines.kill(CACHE);
+
+        // The other machine's later write reaches the group first.
+        let parked = machines.disk(CACHE).join("parked");
+        std::fs::rename(&data, &parked)?;
+        std::fs::rename(&copy, &data)?;
+        start_as(machines, "original")?;
+        queue("later")?;
+        machines.start_configured(1)?;
+        eventually("the outbox is empty", DEADLINE, || has_queued(0))?;
+        machines.kill(CACHE);
+        std::fs::remove_dir_all(&data)?;
+        std::fs::rename(&parked, &data)?;
+        start_as(machines, "clone")?;
+        eventually("the clone's outbox is empty", DEADLINE, || has_queued(0))?;
+        ["copied", "earlier", "later"]
+            .iter()
+            .try_for_each(|key| holds(1, &format!("kv/{key}"), 200, key))
+    })
+}
+
+#[test]
 fn offline_writes_at_a_cache_are_refused_once_the_store_is_far_beyond_its_quota() -> anyhow::Result<()> {
     with_one_member(|machines| {
         machines.write_file(

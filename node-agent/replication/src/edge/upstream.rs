@@ -124,6 +124,12 @@ impl UpstreamLink {
         self.0.cache.cache_id
     }
 
+    /// The name under which the followed group lists this cache. Unlike its id, it differs on a clone of its machine.
+    #[must_use]
+    pub fn cache_name(&self) -> &str {
+        &self.0.cache.report.name
+    }
+
     /// Sends a request to the service on a member, and fails over to the other seeds. `lane` selects the connection:
     /// each lane has its own. If `lacks` is set, the member lists this cache with that many bytes still to fetch.
     ///

@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use kv_native::EdgeRouter;
 use kv_requests::peer::{Login, LoginOutcome, TokensCopy};
 use kv_requests::{Handles, Upstream};
-use kv_store::{KvState, OfflineWrite, Outcome, Owner};
-use replication::{NodeId, Replica};
+use kv_store::{OfflineWrite, Outcome, Owner};
+use replication::NodeId;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
@@ -45,9 +45,10 @@ impl EdgeCache {
     }
 
     /// Keeps the keys and the tokens in sync with the group. Never returns.
-    pub async fn run(&self, replica: &Replica<KvState>) {
+    pub async fn run(&self, handles: &Handles) {
+        let (replica, outbox) = (handles.cluster.replica(), handles.writes.outbox());
         tokio::select! {
-            never = self.cache.follow(replica, &self.tokens) => match never {},
+            never = self.cache.follow(replica, outbox, &self.tokens) => match never {},
             never = self.tokens.follow(replica) => match never {},
         }
     }

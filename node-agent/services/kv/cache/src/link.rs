@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use kv_requests::deadline::now;
+use kv_requests::outbox::Outbox;
 use kv_requests::peer::{self, FeedPart, Login, LoginOutcome, PeerRequest, PeerResponse};
 use kv_store::{Change, Command, KvState, Mirrored, OfflineWrite, Outcome, Owner, Request};
 use parking_lot::Mutex;
@@ -115,13 +116,22 @@ impl KvCacheLink {
         })
     }
 
-    /// The ID under which the group tracks this edge cache's offline writes.
+    /// The ID under which the group tracks this edge cache's new offline writes. It includes the cache's name (by FNV-1a), so
+    /// that the group does not take the writes of a cloned machine for duplicates. No member's ID has the top bit.
     pub(crate) fn id(&self) -> NodeId {
-        self.0.line.cache_id()
+        let (line, mix) = (&self.0.line, |id: u64, byte| {
+            (id ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+        });
+        line.cache_name().bytes().fold(line.cache_id(), mix) | 1 << 63
     }
 
     /// Keeps the cached keys in sync with the group. Never returns.
-    pub(crate) async fn follow(&self, replica: &Replica<KvState>, tokens: &CopiedTokens) -> Infallible {
+    pub(crate) async fn follow(
+        &self,
+        replica: &Replica<KvState>,
+        outbox: &Outbox,
+        tokens: &CopiedTokens,
+    ) -> Infallible {
         let mut leadership = replica.leadership();
         // An edge cache is a Raft group of one member. Wait until this process leads that group, shortly after startup:
         // only then is its stored state completely loaded.
@@ -144,7 +154,7 @@ impl KvCacheLink {
                         describe_error(&error)
                     })?;
                 }
-                self.listen(replica, &mut sync).await
+                self.listen(replica, outbox, &mut sync).await
             };
             let listened = listened.await;
             tokens_of = listened.is_ok().then_some(group);
@@ -154,7 +164,15 @@ impl KvCacheLink {
 
     /// Requests a feed (a stream of the group's keys or changes), and applies its parts as they arrive. The error says
     /// why the feed failed.
-    async fn listen(&self, replica: &Replica<KvState>, sync: &mut CacheSync) -> Result<(), String> {
+    async fn listen(
+        &self,
+        replica: &Replica<KvState>,
+        outbox: &Outbox,
+        sync: &mut CacheSync,
+    ) -> Result<(), String> {
+        // A feed reports the merges of one ID, and writes from before a new name or version have another.
+        let awaited_id = || outbox.next_writer().unwrap_or_else(|| self.id());
+        sync.member = awaited_id();
         let request = match replica.local(|state| sync.step(state)) {
             SyncStep::Enter(part) => return apply_update(replica, part).await,
             SyncStep::Ask(request) => peer::encode(&PeerRequest::Follow(request)),
@@ -184,7 +202,7 @@ impl KvCacheLink {
                 None if !keep_reading => self.0.line.turn(),
                 None => {}
             }
-            if !keep_reading {
+            if !keep_reading || sync.member != awaited_id() {
                 return Ok(());
             }
             self.pause_after(reply.len()).await;

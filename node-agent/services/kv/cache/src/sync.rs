@@ -17,7 +17,7 @@ const LEAVING_MAX: usize = 4096;
 /// The volatile state of an edge cache's synchronization. It is safe to lose in a restart.
 #[derive(Debug)]
 pub struct CacheSync {
-    member: NodeId,
+    pub(crate) member: NodeId,
     prefixes: Vec<Key>,
     bytes_max: u64,
     /// The cache's size when it last ran out of space.

@@ -226,6 +226,19 @@ impl Outbox {
         keys.filter(|key| is_wanted(key)).cloned().collect()
     }
 
+    /// The ID under which the oldest write was queued that the group has yet to merge.
+    #[must_use]
+    pub fn next_writer(&self) -> Option<NodeId> {
+        self.replica.local(|state| {
+            let locked = self.shared.locked.lock();
+            let next = locked
+                .writes
+                .iter()
+                .find(|entry| entry.write.number > state.merged(entry.member));
+            next.map(|entry| entry.member)
+        })
+    }
+
     /// Waits until all currently queued writes are merged.
     pub async fn merged(&self) {
         let last = self

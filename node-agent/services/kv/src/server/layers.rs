@@ -68,7 +68,7 @@ impl Layers {
     pub(super) async fn run(&self) {
         match &self.edge {
             None => self.background.run().await,
-            Some(edge) => edge.run(self.handles.cluster.replica()).await,
+            Some(edge) => edge.run(&self.handles).await,
         }
     }
 }
