@@ -212,7 +212,7 @@ impl OutboxQueue {
             let done = Outcome::Done {
                 revision: item.revision,
             };
-            item.number != number && state.answer(*owner, write.session, write.seq) == Some(done)
+            item.number != number && state.answer(owner.unmarked(), write.session, write.seq) == Some(done)
         });
         let next = self.chains[&write.key].iter().find(|next| **next > number);
         if let Some((item, next)) = original.zip(next.and_then(|next| self.writes.get_mut(next)))

@@ -116,6 +116,7 @@ fn write_does_not_conflict_with_a_predecessor_that_a_leader_has_committed() {
         let first = outbox.draw_up(
             NewOfflineWrite {
                 request,
+                owner: Owner::anonymous(),
                 ..draft("k", Some("1"), policy)
             },
             None,
@@ -129,6 +130,7 @@ fn write_does_not_conflict_with_a_predecessor_that_a_leader_has_committed() {
         }
         while let Some((member, mut batch)) = outbox.first_batch(u64::MAX) {
             batch.truncate(independent(&batch));
+            batch.iter_mut().for_each(|(owner, _)| *owner = owner.unmarked());
             apply(&mut state, (0, 0), Change::merge(member, batch));
             for number in outbox.merged(|member| state.merged(member)) {
                 outbox.forget_merged(number, &state);
