@@ -165,17 +165,17 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
 }
 
 #[test]
-fn leader_without_room_for_a_file_hands_over_to_one_that_stores_it() -> anyhow::Result<()> {
-    Setup::tftp().on_idle_machines(|machines| {
-        let _disk = Disk::small(&machines.data(1))?;
-        machines.start_all(1..=3)?;
-        machines.await_whole()?;
-        machines.make_leader(1)?;
-        let image = random_bytes(1, 70 * MIB);
-        ensure!(machines.put(2, "image", &image).is_err());
+fn leader_whose_disk_refuses_a_file_hands_over_until_it_takes_one_again() -> anyhow::Result<()> {
+    Setup::tftp().on_machines(|machines| {
+        let leader = machines.await_whole()?;
+        let (temporary, other) = (machines.data(leader).join("content/tmp"), leader % 3 + 1);
+        fs::remove_dir_all(&temporary)?;
         eventually("another leader stores the file", DEADLINE, || {
-            machines.put(2, "image", &image)
-        })
+            machines.put(other, "menu", b"menu")
+        })?;
+        machines.await_alarm(leader, Some("could not store a file"))?;
+        fs::create_dir(&temporary)?;
+        machines.await_alarm(leader, None)
     })
 }
 
