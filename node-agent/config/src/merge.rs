@@ -119,8 +119,9 @@ pub(super) fn compare(baseline: Option<Digests>, facts: &Facts<'_>) -> Compariso
         let [before, mine, ours] = [&baseline, &own, &group].map(|digests| digests.get(&option).cloned());
         if facts.why_unreadable(&option).is_some() && ours.is_some() && facts.is_commanded(&option) {
             // The group stores the content, so the machine need not keep a file that a command has replaced.
-        } else if mine == ours && facts.tried.contains(&option) {
-            // The baseline stays, so that this is still an edit after a rollback.
+        } else if mine == ours && mine != before && facts.tried.contains(&option) {
+            // No file has this digest, so whatever this one has after a rollback, or before, is an edit.
+            baseline.insert(option, String::new());
         } else if mine == ours {
             baseline.remove(&option);
             baseline.extend(mine.map(|digest| (option, digest)));

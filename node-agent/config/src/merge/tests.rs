@@ -251,6 +251,8 @@ fn revocation_in_the_files_outlasts_the_rollback_of_the_same_one_on_trial() {
     trial.tried = vec![TOKENS.to_owned()];
     let meanwhile = trial.compare(Some(baseline_of(&before.config)), &own);
     assert_eq!(outcome(&meanwhile), "-");
+    let reverted = trial.compare(Some(meanwhile.baseline.clone()), &before.config);
+    assert_eq!(outcome(&reverted), "urgent");
     assert_eq!(outcome(&before.compare(Some(meanwhile.baseline), &own)), "urgent");
 }
 
