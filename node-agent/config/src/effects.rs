@@ -51,7 +51,8 @@ pub fn effects(
 ) -> Vec<String> {
     // The items of these lists are named one by one below.
     let lapses = Lapse::between(current, next).into_iter().filter(|lapse| {
-        ![NAMES, UPLOADS, SOURCES, ADDRESSES].contains(&lapse.field.as_str()) && !lapse.is_partial
+        let has_lines = lapse.field == MAP_FILE && !file_text(next, MAP_FILE).trim().is_empty();
+        !has_lines && ![NAMES, UPLOADS, SOURCES, ADDRESSES].contains(&lapse.field.as_str())
     });
     let mut effects = Vec::from_iter(lapses.map(|lapse| lapse.effect.to_owned()));
     if next.options.contains_key(TOKENS) && !current.options.contains_key(TOKENS) {
@@ -125,6 +126,7 @@ mod tests {
             effects(&former, &of("ai\t^key\n"), &|_| None),
             ["removes the map file's line `a ^pin`"]
         );
+        assert_eq!(effects(&of("r a b\n"), &of(""), &|_| None).len(), 1);
     }
 
     #[test]
