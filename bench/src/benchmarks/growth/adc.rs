@@ -27,7 +27,7 @@ pub(super) fn measure(count: usize) -> anyhow::Result<Steps> {
         format!("deny_ip 10.{}.{}.0/24\n", number / 256, number % 256)
     })?;
     steps.done("hub: ban 500 networks")?;
-    import(count, |number| format!("user_reg member{number}:password\n"))?;
+    import(count, |number| format!("reg member{number} password\n"))?;
     steps.done("hub: import 2,000 accounts")?;
     (0..count / 10).try_for_each(|_| ping(group.port()))?;
     steps.done("hub: greet 200 hub list pingers")?;
