@@ -167,6 +167,12 @@ fn queue(key: &str) -> anyhow::Result<()> {
     })
 }
 
+fn copy_directory(from: &std::path::Path, to: &std::path::Path) -> anyhow::Result<()> {
+    let mut command = std::process::Command::new("cp");
+    command.arg("-a").args([from, to]);
+    e2e::process::run(command, None).map(drop)
+}
+
 /// Runs a test on a single member, and an edge cache that has copied its `key`.
 fn with_one_member(test: impl FnOnce(&mut Machines) -> anyhow::Result<()>) -> anyhow::Result<()> {
     Setup::kv().members(1).spares(CACHE - 1).on_machines(|machines| {
@@ -200,13 +206,7 @@ fn cache_on_an_old_copy_of_its_disk_loses_no_later_offline_write() -> anyhow::Re
     with_one_member(|machines| {
         let (data, copy) = (machines.data(CACHE), machines.disk(CACHE).join("copy"));
         machines.kill(CACHE);
-        ensure!(
-            std::process::Command::new("cp")
-                .arg("-a")
-                .args([&data, &copy])
-                .status()?
-                .success()
-        );
+        copy_directory(&data, &copy)?;
         machines.start_configured(CACHE)?;
         queue("first")?;
         eventually("the first write", DEADLINE, || holds(1, "kv/first", 200, "first"))?;
@@ -235,13 +235,7 @@ fn clone_of_a_cache_loses_neither_its_own_offline_writes_nor_those_on_the_copied
         machines.kill(1);
         queue("copied")?;
         machines.kill(CACHE);
-        ensure!(
-            std::process::Command::new("cp")
-                .arg("-a")
-                .args([&data, &copy])
-                .status()?
-                .success()
-        );
+        copy_directory(&data, &copy)?;
         start_as(machines, "clone")?;
         queue("earlier")?;
         machines.kill(CACHE);
