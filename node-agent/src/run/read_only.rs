@@ -115,9 +115,9 @@ impl LastMember {
                 Ok(Err(_)) | Err(_) => return "it cannot probe for the virtual IP",
             };
             silent += 1;
-            // Any frame shows that the link receives, such as a client's request for the address.
+            // Any frame shows that a link receives. One such link suffices, because a leader would claim its address there.
             let first = first_frames.get_or_insert_with(|| frames.clone());
-            let receives = first.iter().zip(&frames).all(|(first, now)| now != first);
+            let receives = first.iter().zip(&frames).any(|(first, now)| now != first);
             if *self.read_only.borrow() || receives && silent >= SILENT_PROBES * (1 + self.better_members()) {
                 self.permitted_until.send_replace(Some(Instant::now() + PERMIT));
                 if self
