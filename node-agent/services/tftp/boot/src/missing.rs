@@ -32,14 +32,17 @@ pub async fn report(replica: Replica<TftpState>) -> Infallible {
     }
 }
 
-/// Describes the first missing file that a device needs.
-pub(crate) fn first(state: &TftpState) -> Option<String> {
+/// Names the first profile that a device needs, and that lacks a file. The alarm is public, so it omits the device and the file.
+fn first(state: &TftpState) -> Option<String> {
     let inventory = state.inventory();
-    inventory.profiles().find_map(|(name, profile, _)| {
-        let path = profile.paths(name).into_iter().find(|path| state.version(path).is_none())?;
-        let (device, _) = inventory.devices_after(None).find(|(_, own)| own.will_boot(name))?;
-        Some(format!(
-            "{device} cannot boot the profile `{name}`, because {path} is missing: undelete it, or store the profile again"
-        ))
-    })
+    let (name, ..) = inventory.profiles().find(|(name, profile, _)| {
+        profile
+            .paths(name)
+            .iter()
+            .any(|path| state.version(path).is_none())
+            && inventory.devices_after(None).any(|(_, own)| own.will_boot(name))
+    })?;
+    Some(format!(
+        "a device cannot boot the profile `{name}`, because one of its files is missing: undelete that, or store the profile again"
+    ))
 }
