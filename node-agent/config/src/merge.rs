@@ -44,7 +44,7 @@ pub(super) struct Facts<'a> {
     pub(super) unreadable: &'a [(&'static str, String)],
     pub(super) group: &'a GroupConfig,
     pub(super) writers: &'a Writers,
-    /// The options that are being tried. An equal edit of the files must outlast their rollback.
+    /// The options that are being tried. An equal edit of the files is committed too, which ends their trial.
     pub(super) tried: &'a [String],
     /// Whether this option in `own` has a credential that the group has revoked.
     pub(super) revives: &'a dyn Fn(&str) -> bool,
@@ -119,10 +119,7 @@ pub(super) fn compare(baseline: Option<Digests>, facts: &Facts<'_>) -> Compariso
         let [before, mine, ours] = [&baseline, &own, &group].map(|digests| digests.get(&option).cloned());
         if facts.why_unreadable(&option).is_some() && ours.is_some() && facts.is_commanded(&option) {
             // The group stores the content, so the machine need not keep a file that a command has replaced.
-        } else if mine == ours && mine != before && facts.tried.contains(&option) {
-            // No file has this digest, so whatever this one has after a rollback, or before, is an edit.
-            baseline.insert(option, String::new());
-        } else if mine == ours {
+        } else if mine == ours && (mine == before || !facts.tried.contains(&option)) {
             baseline.remove(&option);
             baseline.extend(mine.map(|digest| (option, digest)));
         } else if mine != before {

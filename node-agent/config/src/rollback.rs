@@ -107,12 +107,14 @@ impl LiveConfig {
         Some((to + 1, at_ms.saturating_sub(self.node().wall_ms()) / 1000))
     }
 
-    /// The options that `version` rolls back unless it is confirmed.
+    /// The options that `version` rolls back unless it is confirmed. Files end the trial of no option that can lock clients out.
     pub(super) fn tried_options(&self, version: &Version) -> Vec<String> {
-        match version.rollback {
-            Rollback::UnlessConfirmed { to, .. } => self.version(to + 1).unwrap_or_default().changed,
-            _ => Vec::new(),
-        }
+        let Rollback::UnlessConfirmed { to, .. } = version.rollback else {
+            return Vec::new();
+        };
+        let mut options = not_edited_since(&self.version(to + 1).unwrap_or_default(), version);
+        options.retain(|option| !PROBED_OPTIONS.contains(&option.as_str()));
+        options
     }
 
     /// Notes whether clients are locked out now. A change that is made then is not blamed for it.
@@ -145,13 +147,9 @@ impl LiveConfig {
         let at_ms = self.node().wall_ms();
         let prepare = move |live: &Self, next: &mut Version| {
             let (config, writers) = live.or_own_files(&live.version(to)?)?;
-            let tried = live.version(to + 1)?;
-            let values = tried.config.unwrap_or_default();
-            for option in &tried.changed {
-                // The newest edit wins: an option that was changed again since stays.
+            for option in &not_edited_since(&live.version(to + 1)?, next) {
                 if let Some(kept) = next.config.as_mut()
                     && (is_whole || PROBED_OPTIONS.contains(&option.as_str()))
-                    && kept.only(option) == values.only(option)
                 {
                     kept.copy(option, &config);
                     next.writers.copy(option, &writers);
@@ -162,4 +160,17 @@ impl LiveConfig {
         };
         self.commit(Some(number), comment, prepare).await.map(drop)
     }
+}
+
+/// The options that the version `tried` changed, and that `now` still has from that change. The newest edit wins, so a
+/// rollback leaves the others alone.
+fn not_edited_since(tried: &Version, now: &Version) -> Vec<String> {
+    let state = |version: &Version, option: &str| {
+        let value = version.config.as_ref().map(|config| config.only(option));
+        let is_probed = PROBED_OPTIONS.contains(&option);
+        (value, (!is_probed).then(|| version.writers.of(option)))
+    };
+    let mut options = tried.changed.clone();
+    options.retain(|option| state(tried, option) == state(now, option));
+    options
 }

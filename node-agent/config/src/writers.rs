@@ -77,7 +77,7 @@ impl Writers {
         self.origins.insert(option.to_owned(), other.of(option));
     }
 
-    /// Applies an edit to `config`. Writers that set the same value share the option, which stays until the last of them
+    /// Applies an edit to `config`. A command that sets the same value shares the option, which stays until its last writer
     /// omits it.
     pub(super) fn merge(&mut self, config: &mut GroupConfig, edit: &EditConfig) {
         let own = BTreeSet::from_iter(
@@ -94,14 +94,14 @@ impl Writers {
             } else {
                 own.clone()
             };
-            if value == config.options.get(option) && (keeps_file || file == config.files.get(option)) {
+            if value != config.options.get(option) || !keeps_file && file != config.files.get(option) {
+                config.copy(option, &edit.config);
+            } else if edit.writer != Writer::File {
                 // Each machine keeps its own directories for as long as no command has set the sources.
                 if edit.is_member_file && option == SOURCES && self.leave_to_files(option) {
                     writers.clear();
                 }
                 writers.extend(self.of(option));
-            } else {
-                config.copy(option, &edit.config);
             }
             self.origins.insert(option.clone(), writers);
         }

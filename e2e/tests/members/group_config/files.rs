@@ -167,3 +167,25 @@ fn edit_of_a_tried_option_is_committed_and_outlasts_the_rollback() -> anyhow::Re
         machines.await_cli("config show", 0, "second").map(drop)
     })
 }
+
+#[test]
+fn rollback_of_a_tried_revocation_leaves_it_alone_once_the_files_have_it() -> anyhow::Result<()> {
+    with_tokens(|machines| {
+        write_tokens(machines, &ALL, &["ops", "old"])?;
+        await_token("old", 200)?;
+        let tokens = json!({"tokens": [{"name": "ops", "token": "ops".repeat(8), "access": "read"}]});
+        let tried = machines.write_file(1, "tried", tokens.to_string())?;
+        let options = json!({"service": {"kind": "kv", "tokensFile": tried}});
+        let (code, said) = command(machines, "config apply @ --try 10s", options)?;
+        ensure!(code == 0, "{said}");
+        write_tokens(machines, &ALL, &["ops"])?;
+        await_history(machines, "not confirmed in time")?;
+        let history = machines.cli("config history")?;
+        let rollback = history.lines().find(|line| line.contains("not confirmed"));
+        ensure!(
+            rollback.is_some_and(|line| !line.contains("tokensFile")),
+            "{history}"
+        );
+        await_token("old", 401)
+    })
+}

@@ -244,16 +244,19 @@ fn missing_prefix_or_emptied_list_is_held_and_holds_up_no_revocation() {
 }
 
 #[test]
-fn revocation_in_the_files_outlasts_the_rollback_of_the_same_one_on_trial() {
+fn revocation_in_the_files_takes_over_the_same_one_on_trial() {
     let (before, own) = (Group::of_files(&with_tokens("ab")), with_tokens("a"));
     let mut trial = before.clone();
     trial.commit(Writer::Apply, &[TOKENS.to_owned()].into(), &own);
     trial.tried = vec![TOKENS.to_owned()];
     let meanwhile = trial.compare(Some(baseline_of(&before.config)), &own);
-    assert_eq!(outcome(&meanwhile), "-");
-    let reverted = trial.compare(Some(meanwhile.baseline.clone()), &before.config);
-    assert_eq!(outcome(&reverted), "urgent");
-    assert_eq!(outcome(&before.compare(Some(meanwhile.baseline), &own)), "urgent");
+    assert_eq!(outcome(&meanwhile), "urgent");
+    trial.commit(
+        Writer::File,
+        &meanwhile.edits[0].options,
+        &meanwhile.edits[0].values,
+    );
+    assert!(trial.writers.leave_to_files(TOKENS));
 }
 
 #[test]
