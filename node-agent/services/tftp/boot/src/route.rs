@@ -4,7 +4,7 @@ use tftp_files::path::FilePath;
 use tftp_files::state::TftpState;
 use tftp_inventory::{
     Choice, Confirmation, Device, Identity, Loader, PROFILE_SCRIPT, Profile, ProfileName, StoredFiles as _,
-    is_name_character,
+    is_name_character, is_source_name,
 };
 
 use crate::offer::effective_choice;
@@ -103,7 +103,7 @@ pub fn is_template_source(state: &TftpState, path: &str) -> bool {
     in_profile(state, path).is_some_and(|(name, profile, file)| {
         match profile.filter(|profile| profile.stored_files().any(|own| own == file)) {
             Some(profile) => profile.sources().any(|own| own == file),
-            None if file.ends_with(".j2") => true,
+            None if is_source_name(file) => true,
             None => state.version(&name.script_path()).is_none() && is_named_by_content(state, path, file),
         }
     })

@@ -308,5 +308,6 @@ fn uploaded_file_is_private_until_its_profile_uses_it() {
     };
     assert!(is_private("debian/010101010101-secret.inc") && is_private("new/010101010101-secret.inc"));
     assert!(!is_private("debian/525400123456-preseed.cfg"));
+    assert!(is_private("debian/ks.cfg.j2.bak") && !is_private("debian/logo.j2k"));
     assert!(!is_private("former/boot.ipxe") && !is_private("former/010101010101-vmlinuz"));
 }

@@ -37,6 +37,7 @@ pub use machine::{Choice, Conflict, Hold};
 pub use order::{Deadline, Terms};
 pub use profile::{
     Attachment, InvalidProfileName, Loader, PROFILE_SCRIPT, Profile, ProfileName, Start, is_name_character,
+    is_source_name,
 };
 pub use record::{Assignment, DeviceName, DeviceRecord, InvalidDeviceName, Origin, Started, Target};
 pub use safeguards::Safeguards;

@@ -123,7 +123,7 @@ impl Profile {
         let included = self
             .files
             .iter()
-            .filter(|(name, file)| !file.is_template && name.ends_with(SOURCE_EXTENSION));
+            .filter(|(name, file)| !file.is_template && is_source_name(name));
         self.templates().chain(included.map(|(_, file)| &file.stored))
     }
 
@@ -182,6 +182,14 @@ impl fmt::Display for ProfileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
+}
+
+/// Whether a profile's file has the extension of templates, also before another one, as in an editor's `ks.cfg.j2.bak`.
+#[must_use]
+pub fn is_source_name(name: &str) -> bool {
+    let file = name.rsplit('/').next().unwrap_or(name);
+    let mut after = file.split(SOURCE_EXTENSION).skip(1);
+    after.any(|rest| !rest.starts_with(|next: char| next.is_ascii_alphanumeric()))
 }
 
 /// Whether a character may appear in the names of devices, profiles and their files, which are part of URLs and scripts.
