@@ -35,7 +35,7 @@ impl HttpServer {
             };
             self.replica
                 .local(|state| naming.resolve_without(state, asked, &login, declined, &mut |_| {}))
-                .unless_uncached(|path| self.absent.as_ref().is_some_and(|absent| absent(path).is_some()))
+                .unless_uncached(|path| self.files.is_upstream(path))
         };
         let named = resolve(&request.name);
         check_login(&login, request)?;

@@ -124,8 +124,7 @@ fn check_without(
     let named = context
         .replica
         .local(|state| naming.resolve_without(state, asked, &Login::default(), declined, &mut |_| {}));
-    let absent = context.options.absent.as_ref();
-    match named.unless_uncached(|path| absent.is_some_and(|absent| absent(path).is_some())) {
+    match named.unless_uncached(|path| context.options.files.is_upstream(path)) {
         Resolution::File(path, terms) => Ok(ReadRequest { path, mode, terms }),
         Resolution::Refused => {
             let message = "access to this file is denied";

@@ -9,9 +9,11 @@ use futures::future::BoxFuture;
 use replication::{AskError, Feature, Leadership, ProposeError, ReplyStream};
 use serde::{Deserialize, Serialize};
 use tftp_inventory::{Change, Confirmation, Edited, Identity, Refusal};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::forward::{DeclineKind, Declined};
+use super::list::List;
 use super::peer::{ContentResponse, Request, encode_request, next_response};
 use super::{FilesOf, Group};
 use crate::state::{Actor, Command, Outcome, TftpState};
@@ -50,9 +52,14 @@ pub enum BootError {
     NotRelayed(String),
 }
 
-/// Sends a request from an edge cache to its group.
+/// An edge cache's view of its group.
 #[derive(Clone)]
-pub(super) struct Upstream(pub(super) Arc<AskUpstream>);
+pub(super) struct Upstream {
+    /// Sends a request to the group.
+    pub(super) ask: Arc<AskUpstream>,
+    /// The group's files, also those that the cache does not hold.
+    pub(super) list: watch::Receiver<Arc<List>>,
+}
 
 type AskUpstream = dyn Fn(Bytes) -> BoxFuture<'static, Result<ReplyStream, AskError>> + Send + Sync;
 
@@ -223,7 +230,7 @@ async fn relay(upstream: &Upstream, report: BootReport) -> Result<(), Declined> 
             format!("this edge cache cannot reach its group: {reason}"),
         )
     };
-    let asked = (upstream.0)(encode_request(&Request::RelayReport(report))).await;
+    let asked = (upstream.ask)(encode_request(&Request::RelayReport(report))).await;
     let mut replies = asked.map_err(|error| failed(error.to_string()))?;
     loop {
         match next_response(&mut replies).await.map_err(failed)? {

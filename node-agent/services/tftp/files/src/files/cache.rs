@@ -139,7 +139,7 @@ struct Inner<G: Group, L> {
     near: Neighbours<L>,
     options: FileCacheOptions,
     rate_limiter: RateLimiter,
-    /// The upstream group's files that match the configured prefixes.
+    /// The upstream group's files. Those outside the prefixes are listed too, so that no fallback is served in their place.
     list: watch::Sender<Arc<List>>,
     /// The polls of that list.
     feed: Feed,
@@ -200,18 +200,21 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         (own, near): (String, Vec<(String, L)>),
         options: FileCacheOptions,
     ) -> Self {
-        let upstream = link.clone();
-        *files.inner.upstream.lock() = Some(Upstream(Arc::new(move |request| {
-            let link = upstream.clone();
-            Box::pin(async move { link.ask(0, request, None).await })
-        })));
+        let (upstream, list) = (link.clone(), watch::Sender::default());
+        *files.inner.upstream.lock() = Some(Upstream {
+            ask: Arc::new(move |request| {
+                let link = upstream.clone();
+                Box::pin(async move { link.ask(0, request, None).await })
+            }),
+            list: list.subscribe(),
+        });
         let inner = Inner {
             files,
             link,
             near: Neighbours::new(own, near),
             rate_limiter: RateLimiter::new(options.rate_max),
             options,
-            list: watch::Sender::default(),
+            list,
             feed: Feed::new("the file list"),
             cache: Mutex::default(),
             missed: Notify::new(),
@@ -274,10 +277,10 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     }
 
     /// Explains a cache miss for a file that exists upstream, and prioritizes its fetch. Returns `None` if the upstream
-    /// group has no such file.
+    /// group has no such file under the cache's prefixes.
     #[must_use]
     pub fn absent(&self, path: &FilePath) -> Option<String> {
-        if !self.inner.list.borrow().contains_key(path) {
+        if !self.covers(path) || !self.inner.list.borrow().contains_key(path) {
             return None;
         }
         let mut cache = self.inner.cache.lock();
@@ -290,6 +293,10 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             self.inner.missed.notify_one();
         }
         Some("this edge cache is still fetching the file: try again later".to_owned())
+    }
+
+    fn covers(&self, path: &FilePath) -> bool {
+        plan::rank(path, &self.inner.options.prefixes).is_some()
     }
 
     fn own_list(&self) -> List {
@@ -337,12 +344,13 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             sleep(RETRY_AFTER).await;
             return Ok(());
         }
-        let is_suspect = !list.is_empty() && self.is_unrelated(index, group);
+        let is_empty = |list: &List| !list.keys().any(|path| self.covers(path));
+        let is_suspect = !is_empty(&list) && self.is_unrelated(index, group);
         let (mut heard, mut has_files) = (Ok(()), false);
         while let Some(message) = replies.next().await {
             match decode_part(message) {
                 Ok(part) => {
-                    has_files |= !part.files.is_empty();
+                    has_files |= part.files.iter().any(|(path, _)| self.covers(path));
                     list::replace(&mut list, part, parts);
                 }
                 // Keep the buckets received so far. The next request fetches the rest.
@@ -354,7 +362,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         }
         if is_suspect && !has_files {
             heard.clone()?;
-            if list.is_empty() {
+            if is_empty(&list) {
                 return Err(self.inner.link.refuse_empty_group());
             }
         }
@@ -389,7 +397,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             *last = NO_DIGEST;
         }
         let request = encode_request(&Request::List {
-            prefixes: self.inner.options.prefixes.clone(),
+            prefixes: Vec::new(),
             known,
         });
         self.inner.files.marked(request)
@@ -698,6 +706,13 @@ async fn next(replies: &mut ReplyStream) -> Result<Bytes, DownloadError> {
 }
 
 impl<G: Group> FilesOf<G> {
+    /// Whether this is an edge cache whose group has the file, as far as the cache has heard since its start.
+    #[must_use]
+    pub fn is_upstream(&self, path: &FilePath) -> bool {
+        let upstream = self.inner.upstream.lock();
+        upstream.iter().any(|own| own.list.borrow().contains_key(path))
+    }
+
     /// Commits `files`, whose content must be on the local disk, and removes `remove`. Valid only in a single-member
     /// group, because the content is not replicated.
     async fn enter(&self, files: Vec<NewFile>, remove: Vec<FilePath>) -> Result<(), ProposeError> {

@@ -40,7 +40,8 @@ pub(super) fn plan(
 ) -> Plan {
     let mut plan = Plan::default();
     let mut held = BTreeSet::new();
-    let mut files: Vec<_> = list.iter().collect();
+    let is_wanted = |path: &FilePath| rank(path, policy.prefixes).is_some();
+    let mut files: Vec<_> = list.iter().filter(|(path, _)| is_wanted(path)).collect();
     // Within a prefix, the files that are served keep their room.
     files.sort_by_key(|(path, _)| (rank(path, policy.prefixes), !own.contains_key(*path)));
     let mut urgent = Vec::new();
@@ -69,17 +70,17 @@ pub(super) fn plan(
         }
     }
     plan.fetch.sort_by_key(|(content, _)| !urgent.contains(content));
-    let is_gone = |path: &&FilePath| !list.contains_key(*path) || plan.left_out.contains(*path);
-    plan.remove = own.keys().filter(is_gone).cloned().collect();
+    let stays = |path: &FilePath| is_wanted(path) && list.contains_key(path) && !plan.left_out.contains(path);
+    plan.remove = own.keys().filter(|path| !stays(path)).cloned().collect();
     plan
 }
 
-/// The index of the first prefix that matches `path`.
-fn rank(path: &FilePath, prefixes: &[String]) -> usize {
+/// The index of the first prefix that matches `path`; `None` if the cache does not hold such files.
+pub(super) fn rank(path: &FilePath, prefixes: &[String]) -> Option<usize> {
     let found = prefixes
         .iter()
         .position(|prefix| path.as_str().starts_with(prefix));
-    found.unwrap_or(prefixes.len())
+    found.or(prefixes.is_empty().then_some(0))
 }
 
 #[cfg(test)]
