@@ -79,6 +79,11 @@ impl TestArchive {
         Ok(())
     }
 
+    /// Replaces the key file with one that has 32 times this letter. The first key has `k`.
+    pub fn set_key(&self, letter: &str) -> std::io::Result<()> {
+        fs::write(self.path("key"), letter.repeat(32))
+    }
+
     /// The directory that has the archive's files.
     pub fn files(&self) -> PathBuf {
         self.path("buckets/backups").into()

@@ -253,3 +253,22 @@ fn name_of_base_backups_is_free_until_the_archive_has_a_timeline() -> anyhow::Re
     assert!(refusal.contains("choose another"), "{refusal}");
     Ok(())
 }
+
+#[test]
+fn writes_while_the_key_file_was_wrong_are_restored_with_the_right_key() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Kv)?;
+    archive.set_key("x")?;
+    await_finding(&group, "with another key")?;
+    run(&group, "kv set key meanwhile")?;
+    eventually("the write waits outside the archive", DEADLINE, || {
+        let status = group
+            .admin()
+            .get_as(&group.leader()?.admin_address, "/v1/backup/continuous", "")?;
+        ensure!(serde_json::from_str::<serde_json::Value>(&status.body)?["lagSeconds"].as_u64() > Some(3));
+        Ok(())
+    })?;
+    archive.set_key("k")?;
+    await_archived(&group)?;
+    assert_eq!(restored_value(&archive, "latest")?, "meanwhile");
+    Ok(())
+}

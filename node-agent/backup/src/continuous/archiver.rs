@@ -121,9 +121,16 @@ impl Session {
         }
     }
 
+    /// Fails while the key file lacks the key of the newest base backup, because no replay could then use a new segment.
     fn archive(&self) -> anyhow::Result<Rc<Archive>> {
         self.expect_directory()?;
-        self.archive.borrow().clone().context("the archive is not open")
+        let archive = self.archive.borrow().clone().context("the archive is not open")?;
+        let key = self.newest_base().and_then(|base| base.key);
+        anyhow::ensure!(
+            key.is_none_or(|key| archive.keys().any(|own| own == key)),
+            "the key file lacks the key of the newest base backup: add that key as a line"
+        );
+        Ok(archive)
     }
 
     fn timeline(&self) -> Uuid {

@@ -40,10 +40,9 @@ impl Session {
     }
 
     async fn check(&self) -> anyhow::Result<()> {
-        let options = &self.of.options;
-        self.archive
-            .replace(Some(Rc::new(Archive::open(&options.archive)?)));
-        let archive = self.archive()?;
+        let archive = Rc::new(Archive::open(&self.of.options.archive)?);
+        self.archive.replace(Some(archive.clone()));
+        self.expect_directory()?;
         let mut history = self.read_bases(&archive).await?;
         // A replay should need only the key that is in force.
         let has_other_key = self.newest_base().is_some_and(|base| base.key != archive.key());
