@@ -19,9 +19,9 @@ use super::chunks::{from_bytes, peek, read_to_end};
 use super::encryption::{Fingerprint, OpenError};
 use super::history::{ArchiveEntry, BackupOrigin, History, Unreadable};
 use super::names::BackupName;
-use super::note;
 use super::storage::META;
 use super::succession::Succession;
+use super::{checked_json, note};
 
 /// The origin of each backup in an archive, or the reason why it is unreadable.
 #[derive(Debug, Default)]
@@ -92,7 +92,7 @@ impl Catalog {
     pub(super) async fn save(&self, archive: &Archive) {
         archive.storage.remove_partials(META, |file| file == FILE);
         let saved = async {
-            let text = serde_json::to_vec(&self.stored)?;
+            let text = checked_json::encode(&self.stored)?;
             archive
                 .storage
                 .write(&format!("{META}/{FILE}"), from_bytes(text.into()))
@@ -148,9 +148,7 @@ pub(super) fn is_damage(error: &anyhow::Error) -> bool {
 
 async fn load(archive: &Archive) -> anyhow::Result<CatalogFile> {
     let chunks = archive.storage.read(&format!("{META}/{FILE}")).await?;
-    Ok(serde_json::from_slice(
-        &read_to_end(chunks, FILE_BYTES_MAX).await?,
-    )?)
+    checked_json::decode(&read_to_end(chunks, FILE_BYTES_MAX).await?).context("it is damaged")
 }
 
 async fn read_origin(archive: &Archive, name: &BackupName) -> anyhow::Result<BackupOrigin> {

@@ -14,6 +14,7 @@ mod archive;
 mod bootstrap;
 mod bucket;
 mod catalog;
+mod checked_json;
 mod chunks;
 mod contents;
 mod continuous;

@@ -13,8 +13,8 @@ use uuid::Uuid;
 use crate::archive::Archive;
 use crate::chunks::{from_bytes, read_to_end};
 use crate::lock::Lock;
-use crate::note;
 use crate::succession::Succession;
+use crate::{checked_json, note};
 
 impl Archive {
     /// Marks a timeline as having a log, and advances its head. Call it after the file with this index is written.
@@ -63,8 +63,10 @@ impl Archive {
     /// The head of a timeline that has a log. Call it before listing the segments, so that a running leader is not ahead
     /// of that list.
     pub(super) async fn head(&self, timeline: Uuid) -> anyhow::Result<u64> {
-        let first = self.read_json(&path(timeline)).await?.unwrap_or_default();
-        Ok(self.heads(timeline).await?.into_iter().fold(first, u64::max))
+        match self.heads(timeline).await?.last() {
+            Some(head) => Ok(*head),
+            None => Ok(self.read_json(&path(timeline)).await?.unwrap_or_default()),
+        }
     }
 
     /// The timelines that have a log, and the order of all.
@@ -83,7 +85,7 @@ impl Archive {
         // The newest stays, because a reader may just have listed it.
         let next = former.pop_last().map_or(0, |newest| newest + 1);
         lock.confirm().await?;
-        let text = from_bytes(serde_json::to_vec(succession)?.into());
+        let text = from_bytes(checked_json::encode(succession)?.into());
         self.storage.write(&succession_path(next), text).await?;
         for number in former {
             self.storage.remove(&succession_path(number)).await.ok();
@@ -94,7 +96,7 @@ impl Archive {
     /// `None` if the file is damaged. That blocks no restore: the log's hash keeps histories apart without these files.
     async fn read_json<T: serde::de::DeserializeOwned>(&self, file: &str) -> anyhow::Result<Option<T>> {
         let text = read_to_end(self.storage.read(file).await?, BYTES_MAX).await;
-        let value = serde_json::from_slice(&text.with_context(|| self.storage.reading(file))?).ok();
+        let value = checked_json::decode(&text.with_context(|| self.storage.reading(file))?);
         if value.is_none() {
             note(format_args!(
                 "warning: {file} of the archive is damaged, and is ignored"

@@ -480,13 +480,33 @@ async fn stored_segment_with_hashes_keeps_its_bytes() {
 }
 
 #[tokio::test]
-async fn empty_head_blocks_no_restore() {
+async fn damaged_marker_of_a_timeline_blocks_no_restore() {
     let site = Site::of("a b");
     site.base(0, 0).await;
     site.segment(1..=2).await;
     site.archive.put_head(site.group, 2).await.unwrap();
-    std::fs::write(site.dir.path().join(super::heads::path(site.group)), "").unwrap();
-    assert_eq!(site.at(Latest).await, "ab@2");
+    for text in ["", "3"] {
+        std::fs::write(site.dir.path().join(super::heads::path(site.group)), text).unwrap();
+        assert_eq!(site.at(Latest).await, "ab@2");
+    }
+}
+
+#[tokio::test]
+async fn catalog_with_a_flipped_bit_is_rebuilt() {
+    let site = Site::of("a b");
+    site.base(2, 2).await;
+    Catalog::read(&site.archive)
+        .await
+        .unwrap()
+        .save(&site.archive)
+        .await;
+    let file = site.dir.path().join("meta/catalog.json");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(file, text.replace(r#""index":2"#, r#""index":3"#)).unwrap();
+    assert_eq!(
+        site.history().await.entries()[0].origin.as_ref().unwrap().index,
+        2
+    );
 }
 
 #[tokio::test]
