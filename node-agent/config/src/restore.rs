@@ -17,6 +17,9 @@ use crate::effective::{Effective, Part, read_own_files};
 use crate::effects::{CLIENT_CA, closing_options, restricts_access};
 use crate::version::Version;
 
+/// The name of the only member of a test restore.
+pub const TRIAL_MEMBER: &str = "trial";
+
 /// Implements [`replication::ExportConfig`]. `own` is the member's configuration.
 pub(super) fn export(keys: &Keys, own: &MemberConfig, bytes: &[u8], to: ExportTo) -> Option<Vec<u8>> {
     let exported = keys.export(bytes)?;
@@ -87,8 +90,8 @@ pub(super) fn restore(
                  --restore-without-config"
             ));
         }
-        // A trial has neither the secret nor the tokens, and only its own machine can reach it.
-        Err(_) if own.deployment() == Deployment::Local && own.service.listen().ip().is_loopback() => {
+        // A trial has neither the secret nor the tokens, and ends as soon as it serves.
+        Err(_) if own.deployment() == Deployment::Local && own.name == TRIAL_MEMBER => {
             label.required.clear();
         }
         Err(_) => {}
@@ -160,8 +163,8 @@ fn expect_closed(label: &Label, present: &GroupConfig) -> Result<(), String> {
     };
     label.required.iter().find(|option| !is_set(option)).map_or(Ok(()), |option| {
         Err(format!(
-            "the new group would lack {}, which protected the backup's data: add its field to the resource, or add it to \
-             the members' files{}",
+            "the new group would lack {}, which protected the backup's data: add it to the resource, to the options of \
+             `local`, or to the members' files{}",
             base::printable(option),
             if option == CLIENT_CA { "" } else { " with --restore-without-config" }
         ))

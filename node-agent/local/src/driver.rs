@@ -340,6 +340,12 @@ impl Driver {
                 }
                 self.complaint.clear();
             }
+            // Only a restore is refused for good.
+            StepEnd::Asked(Err(error))
+                if !error.is_transient() && matches!(self.initialization, Initialization::Asked { .. }) =>
+            {
+                return Err(error.into());
+            }
             // The next poll shows whether the step took effect despite the error.
             StepEnd::Asked(Err(error)) => {
                 let complaint = format!("{:#}", anyhow::Error::new(error));

@@ -100,7 +100,7 @@ fn config(directory: &Directory, file: &Path, service: ServiceKind) -> anyhow::R
         password_key_file: &directory.password_key_file(),
     };
     let mut config = MemberConfig::new(
-        "trial".to_owned(),
+        member_config::TRIAL_MEMBER.to_owned(),
         directory.path().join("data"),
         at(peer),
         at(admin),

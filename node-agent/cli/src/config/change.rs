@@ -95,7 +95,7 @@ pub(super) fn explain(preview: &ConfigEdited) -> std::io::Result<()> {
         let writers = Writer::list(&preview.kept.values().flatten().copied().collect());
         writeln!(
             output::stderr(),
-            "note: this keeps {kept}, from {writers}, where 693aa96 reset omitted options; set an option to null to reset it"
+            "note: this keeps {kept}, from {writers}, although earlier releases reset omitted options; set an option to null to reset it"
         )?;
     }
     warn(&Vec::from_iter(
