@@ -253,7 +253,8 @@ mod tests {
         for (before, after, count) in [
             (names(json!([own, other])), names(json!([other])), 1),
             (map("r a b\na key\n"), map("r a b\n"), 1),
-            (map("r a b\na key\n"), map("a keys\n"), 0),
+            (map("r ^a b\na key\n"), map("a keys\n"), 0),
+            (map("r ^ public/\n"), map("# managed\n"), 1),
         ] {
             assert_eq!(Lapse::between(&before, &after).len(), count, "{after:?}");
         }

@@ -1,5 +1,6 @@
 //! The rules that decide who may read a boot server's files. Pure.
 
+use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -7,6 +8,8 @@ use super::group::{GroupConfig, MAP_FILE};
 
 pub(super) const NAMES: &str = "service.names";
 pub(super) const UPLOADS: &str = "service.uploads";
+/// A name for which no rule is written. Rules that lead it elsewhere do so with all names.
+const ANY_NAME: &str = "q+9~_z";
 
 /// A whole set of rules, apart from the configuration that it comes from. A group may enforce several sets at once, and
 /// then serves a file only if all of them allow it. No two sets are ever compared for which is stricter.
@@ -57,7 +60,7 @@ impl ReadRules {
         rule["refuse"] == true || rule["writeOnly"] == true || !rule["users"].is_null() || confines(rule)
     }
 
-    /// The flags and the pattern of each line of the stored map file that aborts a request.
+    /// The flags and the pattern of each line of the stored map file that aborts a request, or rewrites all names.
     pub fn refusing_lines(config: &GroupConfig) -> impl Iterator<Item = String> {
         let text = config
             .files
@@ -66,7 +69,9 @@ impl ReadRules {
         text.lines().filter_map(|line| {
             let mut words = line.split_whitespace();
             let (flags, pattern) = (words.next()?, words.next()?);
-            (flags.contains('a') && !flags.contains('#')).then(|| format!("{flags} {pattern}"))
+            let moves_all = || Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(ANY_NAME));
+            (!flags.contains('#') && (flags.contains('a') || flags.contains('r') && moves_all()))
+                .then(|| format!("{flags} {pattern}"))
         })
     }
 
@@ -92,14 +97,23 @@ impl ReadRules {
     }
 }
 
-/// Whether a rule rewrites a name to the client's own file, which keeps it from those of other clients.
+/// Whether a rewrite keeps clients from some files: it leads a name to the client's own file, or all names elsewhere.
 fn confines(rule: &Value) -> bool {
-    let mut names = rule["to"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str);
-    names.any(|name| name.contains("${address}") || !rule["from"].is_null())
+    let names = Vec::from_iter(
+        rule["to"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str),
+    );
+    let moves_all = |pattern: Regex| {
+        let is_moved = |name: &&str| pattern.replace(ANY_NAME, *name) != ANY_NAME;
+        names.iter().all(is_moved)
+    };
+    !names.is_empty()
+        && (!rule["from"].is_null()
+            || names.iter().any(|name| name.contains("${address}"))
+            || Regex::new(rule["pattern"].as_str().unwrap_or_default()).is_ok_and(moves_all))
 }
 
 #[cfg(test)]
@@ -119,5 +133,18 @@ mod tests {
         assert_eq!(sets, [set("b", "x/"), set("b", "")]);
         assert_eq!(set("a", "x/").within("y/"), None);
         assert_eq!(set("a", "x/y").within("x/"), Some(set("a", "x/y")));
+    }
+
+    #[test]
+    fn rewrite_restricts_only_if_it_leads_all_names_elsewhere() {
+        for (pattern, to, expected) in [
+            ("^", json!(["public/"]), true),
+            ("^(.*)$", json!(["a/$1", "b/$1"]), true),
+            ("^(.*)$", json!(["$1", "default"]), false),
+            ("^srv/", json!([""]), false),
+        ] {
+            let rule = json!({"pattern": pattern, "to": to});
+            assert_eq!(ReadRules::restricts(&rule), expected, "{rule}");
+        }
     }
 }

@@ -10,6 +10,9 @@ use super::Naming;
 use crate::names::map_file::NameRequest;
 use crate::names::{Login, Resolution};
 
+/// A name for which no rule is written. Rules that lead it elsewhere do so with all names.
+const ANY_NAME: &str = "q+9~_z";
+
 impl Naming {
     /// Serves a file whose path has `prefix` only if `rules` allow it too.
     #[must_use]
@@ -64,7 +67,8 @@ impl Naming {
     }
 
     /// Whether these rules let a request have the file `path`. They do if they lead the request to that file themselves,
-    /// or refuse neither the request nor the file's own name. Rules that confine clients refuse a name by rewriting it.
+    /// or refuse neither the request nor the file's own name. Rules that confine clients must lead that name, or an end of
+    /// it, to the file.
     fn allows(
         &self,
         state: &TftpState,
@@ -75,18 +79,26 @@ impl Naming {
         note(format_args!(
             "the former rules, or those of an edge cache's group, also apply"
         ));
-        match self.resolve_as(state, asked, login, note) {
-            Resolution::Refused => false,
-            Resolution::File(own, _) | Resolution::Missing(Some(own)) if own == *path => true,
-            // A map file sees names as sent, with or without a leading slash.
-            _ => [path.to_string(), format!("/{path}")].iter().all(|name| {
-                match self.resolve_as(state, NameRequest { name, ..asked }, login, note) {
-                    Resolution::Refused => false,
-                    Resolution::File(own, _) | Resolution::Missing(Some(own)) if own == *path => true,
-                    Resolution::File(..) | Resolution::Missing(_) => !self.names.confine(),
-                }
-            }),
+        let mut resolve = |name: &str| self.resolve_as(state, NameRequest { name, ..asked }, login, note);
+        let leads_to = |named: &Resolution, name: &str| matches!(named, Resolution::File(own, _) | Resolution::Missing(Some(own)) if own.as_str() == name);
+        match resolve(asked.name) {
+            Resolution::Refused => return false,
+            named if leads_to(&named, path.as_str()) => return true,
+            _ => {}
         }
+        // A map file sees names as sent, with or without a leading slash.
+        let by_own_name = [resolve(path.as_str()), resolve(&format!("/{path}"))];
+        if by_own_name.contains(&Resolution::Refused) {
+            return false;
+        }
+        let any = resolve(ANY_NAME);
+        let mut ends = path
+            .as_str()
+            .match_indices('/')
+            .map(|(at, _)| &path.as_str()[at + 1..]);
+        by_own_name.iter().all(|named| leads_to(named, path.as_str()))
+            || !self.names.confine() && (any == Resolution::Refused || leads_to(&any, ANY_NAME))
+            || ends.any(|end| leads_to(&resolve(end), path.as_str()))
     }
 }
 
@@ -109,10 +121,16 @@ mod tests {
         let (refuse, other) = (&rule("^keys/", Action::Refuse), &rule("^open", Action::Refuse));
         let alias = &rule("^mine$", Action::Try(vec!["keys/a".to_owned()]));
         let confine = &rule("^keys/.*", Action::Try(vec!["keys/${address}".to_owned()]));
+        let (into_keys, into_other) = (
+            &rule("^", Action::Try(vec!["keys/".to_owned()])),
+            &rule("^", Action::Try(vec!["other/".to_owned()])),
+        );
         let state = state(&["keys/a", "open"]);
         for (own, guard, prefix, served) in [
             (&[][..], &[refuse][..], "", "open"),
             (&[other], &[refuse], "", ""),
+            (&[], &[into_keys], "", "keys/a KEYS/A"),
+            (&[alias], &[into_other], "", ""),
             (&[alias], &[confine], "", "open"),
             (&[alias], &[refuse], "", "open"),
             (&[alias], &[alias, refuse], "", "open"),
