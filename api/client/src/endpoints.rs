@@ -44,6 +44,14 @@ const SELECTION_BYTES_MAX: usize = 32 * VERSIONS_MAX;
 /// Size limit of a hub's import: about 400,000 accounts.
 const IMPORT_BYTES_MAX: usize = 32 << 20;
 
+/// The query of [`RESTORED_ELSEWHERE`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ArchiveQuery {
+    /// The archive's absolute path, or its URL and its server.
+    pub archive: String,
+}
+
 /// The query of [`CONFIG`] and [`CONFIG_ORIGINS`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -105,6 +113,10 @@ endpoints! {
         /// To any member: what the group began from; `None` outside a group. Older members respond with 404.
         ORIGIN: Get "/v1/backup/origin", Public;
         fn origin() -> Option<GroupOrigin>;
+        /// To any member: the last log index that the group has from its backup, if it runs on machines and was restored from
+        /// elsewhere than this archive. Older members respond with 404.
+        RESTORED_ELSEWHERE: Get "/v1/backup/restored-elsewhere", Token(&[Backup]);
+        fn restored_elsewhere(query: &ArchiveQuery) -> Option<u64>;
         /// To any member: reports on scheduled backups.
         RECORD_BACKUP: Post "/v1/backup/record", Token(&[Backup]), timeout = Timeout::Membership;
         fn record_backup(record: &RecordBackup);

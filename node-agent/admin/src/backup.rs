@@ -27,6 +27,7 @@ pub(super) fn register(handlers: &mut Handlers) {
     handlers.add(endpoints::RECORD_BACKUP, record);
     handlers.add(endpoints::CONTINUOUS_BACKUP, continuous);
     handlers.add(endpoints::ORIGIN, origin);
+    handlers.add(endpoints::RESTORED_ELSEWHERE, restored_elsewhere);
 }
 
 async fn continuous(call: Call, (): ()) -> Outcome<Option<ContinuousStatus>> {
@@ -36,6 +37,11 @@ async fn continuous(call: Call, (): ()) -> Outcome<Option<ContinuousStatus>> {
 
 async fn origin(call: Call, (): ()) -> Outcome<Option<GroupOrigin>> {
     Ok(call.admin.monitor.as_ref().and_then(health::Monitor::origin))
+}
+
+async fn restored_elsewhere(call: Call, query: endpoints::ArchiveQuery) -> Outcome<Option<u64>> {
+    let monitor = call.admin.monitor.as_ref();
+    Ok(monitor.and_then(|monitor| monitor.restored_elsewhere(&query.archive)))
 }
 
 async fn record(Call { admin, .. }: Call, noted: RecordBackup) -> Outcome<()> {

@@ -144,6 +144,8 @@ pub struct Archive {
     pub(super) storage: Arc<Storage>,
     /// The first key encrypts, and all keys decrypt. Empty if the archive is not encrypted.
     keys: Vec<ArchiveKey>,
+    /// See [`crate::archive_id`].
+    pub(super) id: String,
 }
 
 /// Which key a file is encrypted with; `None` if it is not encrypted.
@@ -156,6 +158,7 @@ impl Archive {
         Ok(Self {
             storage: Arc::new(Storage::open(config)?),
             keys: keys.unwrap_or_default(),
+            id: crate::archive_id(config),
         })
     }
 

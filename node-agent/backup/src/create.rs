@@ -60,9 +60,10 @@ impl CreateArgs {
                 names::BASE
             );
         }
+        let restored = members.restored_elsewhere(&archive.id).await;
         let admit = |catalog: &Catalog| match self.adopt_archive {
             true => Ok(()),
-            false => admit(&catalog.history(), archive, members),
+            false => admit(&catalog.history(), archive, members, restored),
         };
         // Check before locking, so that a refused group writes nothing to the archive.
         let mut catalog = Catalog::read(archive).await?;
@@ -181,11 +182,23 @@ impl CreateArgs {
     }
 }
 
-/// Fails unless `members` may write to the archive without adopting it.
-fn admit(history: &History, archive: &Archive, members: &SourceMembers) -> anyhow::Result<()> {
+/// Fails unless `members` may write to the archive without adopting it. `restored` is the last log index that they have
+/// from a backup elsewhere.
+fn admit(
+    history: &History,
+    archive: &Archive,
+    members: &SourceMembers,
+    restored: Option<u64>,
+) -> anyhow::Result<()> {
     let place = archive.place();
     history.admit(members.group, place)?;
     history.expect_key(&Vec::from_iter(archive.keys().map(Some)), place)?;
+    let original = restored.and_then(|index| history.ahead_of(members.group, index));
+    ensure!(
+        original.is_none_or(|newest| newest == members.group),
+        "the archive {place} has later data than the backup that this group was restored from, so it may be a copy: use \
+         another archive, or add --adopt-archive"
+    );
     if let LogEnd::Applied(index) = members.end
         && let Some(later) = history.ahead_of(members.group, index)
     {

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use admin_client::endpoints::ArchiveQuery;
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError, Response};
 use anyhow::Context;
 use futures::StreamExt;
-use futures::future::{BoxFuture, join_all};
-use futures::stream::BoxStream;
+use futures::future::{BoxFuture, join_all, ready};
+use futures::stream::{BoxStream, FuturesUnordered};
 use jiff::Timestamp;
 use operator_api::MemberStatus;
 use operator_api::admin::Role;
@@ -147,6 +148,19 @@ impl SourceMembers {
             members: members.into_iter().map(|(.., client)| client).collect(),
             local: None,
         })
+    }
+
+    /// The last log index that the group has from its backup, if that came from elsewhere than the archive with this ID.
+    pub(super) async fn restored_elsewhere(&self, archive: &str) -> Option<u64> {
+        let query = &ArchiveQuery {
+            archive: archive.to_owned(),
+        };
+        let asked = self
+            .members
+            .iter()
+            .map(|member| Box::pin(member.restored_elsewhere(query)));
+        let mut responses = FuturesUnordered::from_iter(asked).filter_map(|asked| ready(asked.ok()));
+        responses.next().await?
     }
 
     /// Downloads the group's state as a backup file, and passes the stream to `take`. `take` also gets a cell that

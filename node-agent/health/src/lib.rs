@@ -161,6 +161,18 @@ impl Monitor {
         self.0.observed.origin.of(&self.0.observed.node.status())
     }
 
+    /// The last log index that a group on machines has from its backup, unless that came from the archive with this ID.
+    pub fn restored_elsewhere(&self, archive: &str) -> Option<u64> {
+        let observed = &self.0.observed;
+        let is_elsewhere = observed.origin.is_from(archive, &observed.node.status()) == Some(false)
+            && observed.config.own().deployment() == operator_api::config::Deployment::Machine;
+        self.origin()
+            .filter(|_| is_elsewhere)?
+            .last_index?
+            .try_into()
+            .ok()
+    }
+
     /// The members whose restore options had no effect.
     fn ignoring_restore(&self, own: &MemberReport) -> Vec<String> {
         let mut names = self.of_peers(|report| report.ignores_restore.then(|| report.member.name.clone()));

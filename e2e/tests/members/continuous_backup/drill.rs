@@ -141,3 +141,23 @@ fn restore_waits_while_the_original_has_its_virtual_ip() -> anyhow::Result<()> {
         })
     })
 }
+
+#[test]
+fn group_from_a_file_is_backed_up_only_to_an_archive_without_later_data() -> anyhow::Result<()> {
+    Setup::kv().members(1).on_machines(|machines| {
+        let [earlier, later, file] =
+            ["earlier", "later", "file"].map(|name| machines.scratch().join(name).display().to_string());
+        machines.cli(&format!("backup --archive {earlier}"))?;
+        machines.cli(&format!("backup {file}"))?;
+        machines.cli("kv set key later")?;
+        machines.cli(&format!("backup --archive {later}"))?;
+        machines.kill(1);
+        fs::remove_dir_all(machines.data(1))?;
+        machines.start_with(1, &["--restore", &file])?;
+        machines.await_cli("status --check", 0, "")?;
+        machines.cli(&format!("backup --archive {earlier}"))?;
+        machines.cli_says(&format!("backup --archive {later}"), 1, "it may be a copy")?;
+        machines.cli(&format!("backup --archive {later} --adopt-archive"))?;
+        machines.cli(&format!("backup --archive {later}")).map(drop)
+    })
+}
