@@ -211,3 +211,41 @@ fn cache_leaves_single_keys_and_write_only_permissions_to_a_member() -> anyhow::
             .try_for_each(|request| responds(request, 403))
     })
 }
+
+#[test]
+fn member_that_has_missed_a_new_token_drops_none_of_its_offline_writes() -> anyhow::Result<()> {
+    on_three(Setup::kv(), |machines| {
+        let apply_tokens = |machines: &Machines, names: &[&str]| {
+            let token = |name: &&str| json!({"name": name, "token": name.repeat(8), "access": "write"});
+            let tokens = json!({"tokens": Vec::from_iter(names.iter().map(token))});
+            let tokens = machines.write_file(1, "tokens", tokens.to_string())?;
+            apply_input(machines, json!({"service": {"tokensFile": tokens}}))
+        };
+        let at = |number: usize, path: &str| {
+            curl(format!("http://10.0.0.{number}:2391/v1/{path}")).token(&"new".repeat(8))
+        };
+        machines.make_leader(1)?;
+        apply_tokens(machines, &["ops"])?;
+        // The third member still sends to the leader, and gets its responses, but no log entries.
+        let port = machines.service().local_peer_port();
+        machines.block(3, &format!("ip saddr 10.0.0.1-10.0.0.2 tcp dport {port}"))?;
+        apply_tokens(machines, &["ops", "new"])?;
+        start_cache(machines, Setup::kv())?;
+        let mut file = Setup::kv().fields(json!({"role": "cache"})).file(CACHE);
+        eventually("the cache knows the token", DEADLINE, || {
+            responds(at(CACHE, "kv/a?consistent=false"), 200)
+        })?;
+        file["seeds"] = json!(["10.0.0.3"]);
+        machines.configure(CACHE, &file)?;
+        machines.start_configured(CACHE)?;
+        eventually("an offline write", DEADLINE, || {
+            responds(at(CACHE, "kv/a?consistent=false").put("queued"), 202)
+        })?;
+        machines.await_log(CACHE, "the upstream group is unreachable")?;
+        machines.unblock(3)?;
+        eventually("the write arrives", DEADLINE, || {
+            ensure!(at(1, "kv/a").text()?.contains("queued"));
+            Ok(())
+        })
+    })
+}

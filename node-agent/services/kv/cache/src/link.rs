@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use kv_requests::deadline::now;
 use kv_requests::outbox::Outbox;
-use kv_requests::peer::{self, FeedPart, Login, LoginOutcome, PeerRequest, PeerResponse};
+use kv_requests::peer::{self, FeedPart, Login, LoginOutcome, NotOrdered, PeerRequest, PeerResponse};
 use kv_store::{Change, Command, KvState, Mirrored, OfflineWrite, Outcome, Owner, Request};
 use parking_lot::Mutex;
 use replication::edge::{Feed, UpstreamLink};
@@ -283,7 +283,10 @@ impl KvCacheLink {
         };
         match reply {
             Some(PeerResponse::Ordered(mut outcomes)) => outcomes.pop(),
-            _ => {
+            reply => {
+                if matches!(reply, Some(PeerResponse::NotOrdered(NotOrdered::NoLeader { .. }))) {
+                    self.0.line.turn();
+                }
                 sleep(RETRY_AFTER).await;
                 None
             }

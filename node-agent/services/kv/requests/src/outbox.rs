@@ -53,8 +53,7 @@ impl Merger {
         match self {
             Self::Leader(batcher, leader, authenticator) => {
                 // This member accepted the writes by the rights that it knew while it was cut off.
-                leader.replica.applied_to(leader.read_index().await.ok()?).await;
-                leader.replica.await_rules().await.ok()?;
+                leader.await_rights().await.ok()?;
                 authenticator.drop_forbidden(member, &mut writes);
                 batcher.propose_internal(Change::merge(member, writes)).await.ok()
             }

@@ -80,22 +80,7 @@ impl PeerServer {
                     Err(reason) => Err(reason),
                 })
             }
-            PeerRequest::Merge { remembered, .. } if !self.has_room_for(&remembered) => {
-                PeerResponse::NotOrdered(NotOrdered::StorageFull)
-            }
-            PeerRequest::Merge {
-                member,
-                mut remembered,
-            } => {
-                self.authenticator.drop_forbidden(member, &mut remembered);
-                let merge = Request {
-                    session: 0,
-                    seq: 0,
-                    floor: 0,
-                    change: Change::merge(member, remembered),
-                };
-                order_reply(self.leader.order(Command::Batch(vec![merge]), false).await)
-            }
+            PeerRequest::Merge { member, remembered } => order_reply(self.merge(member, remembered).await),
             PeerRequest::Leases(queries) => {
                 let statuses = self.leader.query_leases_here(queries).await;
                 statuses.map_or_else(PeerResponse::NotOrdered, PeerResponse::Leases)
@@ -118,6 +103,25 @@ impl PeerServer {
             }
         };
         Ok(peer::encode(&reply))
+    }
+
+    async fn merge(
+        &self,
+        sender: replication::NodeId,
+        mut writes: Vec<(Owner, OfflineWrite)>,
+    ) -> Result<Vec<Outcome>, NoOutcome> {
+        self.leader.await_rights().await.map_err(NoOutcome::NotOrdered)?;
+        if !self.has_room_for(&writes) {
+            return Err(NoOutcome::NotOrdered(NotOrdered::StorageFull));
+        }
+        self.authenticator.drop_forbidden(sender, &mut writes);
+        let merge = Request {
+            session: 0,
+            seq: 0,
+            floor: 0,
+            change: Change::merge(sender, writes),
+        };
+        self.leader.order(Command::Batch(vec![merge]), false).await
     }
 
     /// An edge cache has acknowledged its writes without knowing the quota, so the store may exceed that by one full outbox.

@@ -18,6 +18,9 @@ use crate::leases::clock::LeaseClock;
 use crate::leases::timers::LeaseTimers;
 use crate::peer::{self, LeaseQuery, LeaseStatus, NotOrdered, PeerRequest, PeerResponse};
 
+/// How long a member catches up for offline writes, before their sender retries or turns to another member.
+const RIGHTS_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// How recently a quorum must have confirmed the leader for a `confirmed` request to be sent. If the quorum is lost
 /// within this window, the request is sent anyway, and its outcome may be unknown.
 const CONFIRMED_AGE_MAX: Duration = Duration::from_millis(5);
@@ -85,6 +88,19 @@ impl LeaderClient {
             },
             Leader::Unknown => Err(NotOrdered::NoLeader { leader: None }),
         }
+    }
+
+    /// Waits until this member has all rights that the group has acknowledged. Only those may void an acknowledged write.
+    pub(crate) async fn await_rights(&self) -> Result<(), NotOrdered> {
+        let (applied, behind) = (
+            self.replica.applied_to(self.read_index().await?),
+            NotOrdered::NoLeader { leader: None },
+        );
+        let limit = self.replica.stretch(RIGHTS_WAIT_MAX);
+        if tokio::time::timeout(limit, applied).await.is_err() || self.replica.await_rules().await.is_err() {
+            return Err(behind);
+        }
+        Ok(())
     }
 
     /// Commits a command, and returns the outcomes of its requests. With `confirmed`, the caller has just called
