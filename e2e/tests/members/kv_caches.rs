@@ -202,6 +202,25 @@ fn cache_keeps_its_keys_for_an_empty_group() -> anyhow::Result<()> {
 }
 
 #[test]
+fn large_offline_write_crosses_a_thin_uplink() -> anyhow::Result<()> {
+    with_one_member(|machines| {
+        // The value takes 25 s.
+        machines.limit_rate(CACHE, "256kbit")?;
+        let (large, file) = ("x".repeat(800_000), machines.scratch().join("large"));
+        std::fs::write(&file, &large)?;
+        let (status, _) = ask(
+            CACHE,
+            &["-T", &file.to_string_lossy()],
+            "kv/large?consistent=false",
+        )?;
+        ensure!(status == 202);
+        eventually("the value arrives", DEADLINE, || {
+            holds(1, "kv/large", 200, &large)
+        })
+    })
+}
+
+#[test]
 fn cache_on_an_old_copy_of_its_disk_loses_no_later_offline_write() -> anyhow::Result<()> {
     with_one_member(|machines| {
         let (data, copy) = (machines.data(CACHE), machines.disk(CACHE).join("copy"));

@@ -34,9 +34,10 @@ use crate::transport::dial::{
 };
 use crate::transport::proto::bootstrap_client::BootstrapClient;
 use crate::transport::proto::{self, ConfigWatch, Introduction, Question};
+use crate::transport::throughput::Drains;
 use crate::transport::tls::Certificates;
 
-/// Timeout until a response starts. It covers connecting and the TLS handshake, with a few lost packets.
+/// Timeout until a response starts, unless the request is still being sent. It covers connecting and the TLS handshake, with a few lost packets.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Timeout of a health report. Members must get one from the next seed before they report this cache as missing.
@@ -80,6 +81,7 @@ struct LinkState {
     /// The group whose files or keys the cache holds, if it is known.
     followed: Mutex<Option<Uuid>>,
     accepted: Notify,
+    drains: Drains,
 }
 
 /// Identifies a connection by the index of its seed and its lane (class of traffic).
@@ -105,6 +107,7 @@ impl UpstreamLink {
             at: AtomicUsize::new(first),
             followed: Mutex::new(followed),
             accepted: Notify::new(),
+            drains: Drains::default(),
             is_per_stream: AtomicBool::default(),
             channels: Mutex::default(),
         }))
@@ -341,7 +344,14 @@ impl UpstreamLink {
             None => self.dial(&self.0.seeds[key.0])?,
         };
         let mut client = BootstrapClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let answered = timeout(RESPONSE_TIMEOUT, client.ask(request)).await;
+        let mut asked = std::pin::pin!(client.ask(request));
+        let answered = loop {
+            let drained = self.0.drains.count();
+            match timeout(RESPONSE_TIMEOUT, &mut asked).await {
+                Err(_) if self.0.drains.count() > drained => {}
+                answered => break answered,
+            }
+        };
         let answered = answered
             .map_err(|_| late())
             .and_then(|answered| answered.map_err(|status| why(&status)));
@@ -364,7 +374,12 @@ impl UpstreamLink {
             true => connection_window(stream),
             false => stream,
         };
-        let dialled = dial_wan(seed, self.0.cache.certificates.clone(), (stream, connection));
+        let dialled = dial_wan(
+            seed,
+            self.0.cache.certificates.clone(),
+            (stream, connection),
+            self.0.drains.clone(),
+        );
         dialled.map_err(|error| format!("{seed} is not a valid address: {error}"))
     }
 

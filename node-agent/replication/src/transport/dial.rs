@@ -22,9 +22,9 @@ pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
 /// A member whose machine takes longer to accept a connection, to finish a handshake or to acknowledge a ping is unreachable.
 /// A longer wait would leave connections in TCP's retransmission backoff after a partition has healed.
 pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
-/// How long the bytes of log entries may stay unacknowledged. A thin link drops packets, and this allows for three
-/// retransmissions at a round trip of 700 ms.
-const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(6);
+/// For how many connect timeouts bytes may stay unacknowledged. A thin link drops packets, and between members this allows
+/// for three retransmissions at a round trip of 700 ms.
+const UNACKNOWLEDGED_TIMEOUTS_MAX: u32 = 3;
 /// Connect timeout over a WAN link, including the TLS handshake. It allows for two lost packets.
 const WAN_CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// An edge cache that waits for a response sends an HTTP/2 ping after this much idle time, and waits as long for its
@@ -82,6 +82,7 @@ pub(crate) fn dial_wan(
     address: &str,
     tls: Option<Certificates>,
     (stream_window, connection_window): (u32, u32),
+    drains: Drains,
 ) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(WAN_CONNECT_TIMEOUT)
@@ -91,7 +92,7 @@ pub(crate) fn dial_wan(
         .keep_alive_timeout(WAN_KEEP_ALIVE);
     Ok(lazily(
         &endpoint,
-        (WAN_CONNECT_TIMEOUT, None),
+        (WAN_CONNECT_TIMEOUT, Some(drains)),
         UNKNOWN_NODE,
         Arc::default(),
         tls,
@@ -133,7 +134,7 @@ fn lazily(
                 let stream = tokio::time::timeout(tcp_timeout, address_book.connect(to, &uri)).await??;
                 if drains.is_some() {
                     // Without the options, which sandboxes may lack, pings find a dead connection later.
-                    watch_acknowledgements(&stream, UNACKNOWLEDGED_MAX).ok();
+                    watch_acknowledgements(&stream, UNACKNOWLEDGED_TIMEOUTS_MAX * tcp_timeout).ok();
                 }
                 // Below TLS, whose own buffer would hide a full socket.
                 io::Result::Ok(Metered::new(stream, drains.clone().unwrap_or_default()))
