@@ -283,6 +283,23 @@ fn promotion_with_a_new_password_disconnects_the_user() {
 }
 
 #[test]
+fn password_that_is_replaced_after_the_challenge_admits_no_client() -> anyhow::Result<()> {
+    let group = start(json!({}));
+    let port = group.adc_port();
+    let mut owner = registered(&group, port, "own", "owner");
+    ask(&mut owner, "+reg bob operator former", "registered bob");
+    let mut bob = AdcUser::connect(port, std::net::Ipv4Addr::LOCALHOST)?;
+    bob.greet()?;
+    bob.identify(&AdcIdentity::new("bob"))?;
+    let challenge = bob.expect_prefix("IGPA ")?;
+    ask(&mut owner, "+unreg bob", "bob");
+    ask(&mut owner, "+reg bob operator another", "registered bob");
+    bob.answer_challenge(&challenge, "former")?;
+    ensure!(bob.wait_until_in().is_err());
+    Ok(())
+}
+
+#[test]
 fn a_renamed_account_keeps_its_class_and_password() {
     let group = start(json!({}));
     let port = group.adc_port();

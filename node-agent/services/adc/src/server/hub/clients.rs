@@ -169,7 +169,7 @@ impl Hub {
         self.batcher.put(Event::Claim(claim));
     }
 
-    fn refuse(&mut self, link: LinkId, refusal: Refusal) {
+    pub(super) fn refuse(&mut self, link: LinkId, refusal: Refusal) {
         self.clients.remove(&link);
         self.counters.refused(&refusal);
         self.order(link, ToWorker::Refused { link, refusal });

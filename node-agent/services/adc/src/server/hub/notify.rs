@@ -199,6 +199,16 @@ impl Hub {
         for newcomer in newcomers.drain(..) {
             let Newcomer { sid, link } = newcomer;
             match self.clients.get(&link) {
+                // The password may have changed since the challenge, and the client's first commands are waiting already.
+                Some(Client::Claiming { .. })
+                    if self
+                        .replica
+                        .local(|state| self.has_outdated_password(state, link, sid)) =>
+                {
+                    self.refuse(link, crate::state::Refusal::PasswordNeeded);
+                    let departure = Departure::Left;
+                    self.batcher.put(Event::Leave { sid, departure });
+                }
                 Some(Client::Claiming {
                     is_gone: false,
                     claim,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::id_map::IdMap;
 use super::{Client, Hub};
 use crate::message::Sid;
-use crate::state::{AdcState, Class, Departure, Event, LinkId, SealedPassword};
+use crate::state::{Account, AdcState, Class, Departure, Event, LinkId, SealedPassword};
 use crate::vault::Vault;
 
 /// The message that a user gets before it is disconnected.
@@ -95,6 +95,17 @@ impl Hub {
         }
     }
 
+    /// Whether the client has proved a password that its account no longer has.
+    pub(super) fn has_outdated_password(&self, state: &AdcState, link: LinkId, sid: Sid) -> bool {
+        state.user(sid).is_some_and(|user| {
+            let (nick, rights) = (&user.folded_nick, &self.logins.rights);
+            let is_old = |account: &Account| {
+                rights.has_old_password(link, nick, &account.password, self.vault.as_deref())
+            };
+            state.account(nick).is_some_and(is_old)
+        })
+    }
+
     /// Disconnects users whose rights were reduced or whose password changed. Notifies users who would get more rights.
     pub(super) fn check_rights(&mut self) {
         let mut lost = Vec::new();
@@ -103,16 +114,7 @@ impl Hub {
             for (link, client) in &self.clients {
                 let Client::User { sid } = client else { continue };
                 let Some(user) = state.user(*sid) else { continue };
-                let account = state.account(&user.folded_nick);
-                let is_changed = account.is_some_and(|account| {
-                    self.logins.rights.has_old_password(
-                        *link,
-                        &user.folded_nick,
-                        &account.password,
-                        self.vault.as_deref(),
-                    )
-                });
-                if is_changed || state.has_lost_rights(user) {
+                if self.has_outdated_password(state, *link, *sid) || state.has_lost_rights(user) {
                     lost.push((*link, *sid));
                 } else if let Some(class) = state.class_to_come(user) {
                     to_come.push((*sid, class));
