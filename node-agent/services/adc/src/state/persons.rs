@@ -176,8 +176,26 @@ impl AdcState {
         let person = self.person(name, limits);
         let person = person.ok_or_else(|| OrderError::NoSuchUser(name.to_owned()))?;
         self.check_rank(class, &person.nick, limits)?;
+        // A CID or an address belongs to one mute, so the one that ends later keeps it.
+        let (mut covered, own) = (
+            self.covered(class, &person, for_ms.is_some()),
+            folded(&person.nick, limits),
+        );
+        let end = |until: Option<u64>| until.unwrap_or(u64::MAX);
+        covered.retain(|target| {
+            let nick = self
+                .extension
+                .as_ref()
+                .and_then(|all| all.muted.get(&mute_key(target.clone())));
+            let other = nick
+                .filter(|nick| **nick != own)
+                .and_then(|nick| self.mutes.get(nick));
+            other.is_none_or(|other| {
+                end(other.until_unix_ms) < end(for_ms.map(|ms| self.now_ms.saturating_add(ms)))
+            })
+        });
         Ok(Order::MutePerson {
-            covered: self.covered(class, &person, for_ms.is_some()),
+            covered,
             nick: person.nick,
             for_ms,
         })

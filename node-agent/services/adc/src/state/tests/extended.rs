@@ -96,6 +96,18 @@ fn a_mute_follows_the_client_to_another_nick() {
 }
 
 #[test]
+fn shorter_mute_of_a_clients_second_nick_leaves_its_longer_one_in_force() {
+    let mut log = extended();
+    log.claim(1, 0, 0, 1, "pest");
+    log.give("+mute pest").unwrap();
+    log.leave(0);
+    log.claim(1, 1, 1, 1, "pest2");
+    log.give("+mute pest2 1h").unwrap();
+    log.give("+unmute pest2").unwrap();
+    assert!(!log.is_heard(1));
+}
+
+#[test]
 fn a_timed_mute_covers_the_household() {
     let mut log = extended();
     let enter = |log: &mut Log, who: u8, address: &str| {
