@@ -9,7 +9,7 @@ pub struct RulesInForce(pub(crate) ());
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NoRules {
-    /// The member is joining, or is putting a new version into force.
+    /// The member is joining, lags far behind its leader, or is putting a new version into force.
     #[error(
         "this member is not up to date with its group's data and access rules: retry, or use another member"
     )]

@@ -23,7 +23,11 @@ impl Member {
         let Some(in_force) = self.hooks.rules.borrow().transpose()? else {
             return Ok(RulesInForce(()));
         };
-        let has_data = self.running().is_some_and(|running| !running.is_joining());
+        // A follower that is stuck, as on a full disk, would never learn of a revocation.
+        let has_data = self.running().is_some_and(|running| {
+            let slack = running.delays.stretch(Duration::ZERO);
+            !running.is_joining() && !running.freshness().is_stuck(slack)
+        });
         let is_current = has_data
             && !self.hooks.is_storing_config.load(Relaxed)
             && in_force == stamp(self.applied.config().borrow().newest());

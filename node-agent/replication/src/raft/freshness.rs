@@ -9,6 +9,9 @@ use tokio::time::Instant;
 /// than an election takes.
 const LAG_MAX: Duration = Duration::from_secs(3);
 
+/// A follower is stuck if it hears its leader, and lacks what was committed this long ago.
+const STUCK_AFTER: Duration = Duration::from_secs(10);
+
 /// Compares the applied index with the commit indexes in the leader's heartbeats.
 #[derive(Debug, Default)]
 pub(crate) struct Freshness {
@@ -16,11 +19,13 @@ pub(crate) struct Freshness {
     awaited: Option<(u64, Instant)>,
     /// Everything that was committed at this time is applied.
     complete_at: Option<Instant>,
+    heard_at: Option<Instant>,
 }
 
 impl Freshness {
     /// Records the commit index of a heartbeat.
     pub(crate) fn hear(&mut self, committed: u64, applied: u64, now: Instant) {
+        self.heard_at = Some(now);
         match self.awaited {
             Some((index, _)) if applied < index => return,
             Some((_, came)) => self.complete_at = Some(came),
@@ -35,6 +40,14 @@ impl Freshness {
     /// Whether the follower has been up to date at any time since its start.
     pub(crate) const fn has_been_current(&self) -> bool {
         self.complete_at.is_some()
+    }
+
+    /// Whether a quorum has long gone on without this follower, and still does.
+    pub(crate) fn is_stuck(&self, slack: Duration) -> bool {
+        let lag = self.awaited.zip(self.heard_at);
+        lag.is_some_and(|((_, came), heard)| {
+            heard - came >= STUCK_AFTER + slack && heard.elapsed() < LAG_MAX + slack
+        })
     }
 
     pub(crate) fn is_current(&self, now: Instant, slack: Duration) -> bool {
@@ -67,6 +80,25 @@ mod tests {
                 is_current,
                 "at {second} s"
             );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn follower_is_stuck_only_while_it_hears_a_leader_and_lags_far_behind() {
+        let mut freshness = Freshness::default();
+        for (seconds, applied, is_stuck) in [
+            (0, Some(0), false),
+            (9, Some(0), false),
+            (1, Some(0), true),
+            (3, None, false),
+            (1, Some(0), true),
+            (1, Some(5), false),
+        ] {
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            if let Some(applied) = applied {
+                freshness.hear(5, applied, Instant::now());
+            }
+            assert_eq!(freshness.is_stuck(Duration::ZERO), is_stuck);
         }
     }
 }
