@@ -224,6 +224,18 @@ fn machine_starts_with_a_full_disk() -> anyhow::Result<()> {
     })
 }
 
+#[test]
+fn disk_without_a_free_inode_counts_as_full() -> anyhow::Result<()> {
+    let (group, _disks) = group_on_disks();
+    let dir = group.member_dir("tftp-0");
+    let mut remount = std::process::Command::new("mount");
+    remount.args(["-o", "remount,nr_inodes=500"]).arg(&dir);
+    e2e::process::run(remount, None)?;
+    ensure!((0..500).any(|number| fs::write(dir.join(format!("empty{number}")), "").is_err()));
+    says_what_to_do(&group, 1);
+    Ok(())
+}
+
 /// Opens and abandons transfers until one is rejected for lack of space. Returns the server's message.
 fn exhaust_log(port: u16, name: &str) -> anyhow::Result<String> {
     let mut buffer = [0; 2048];

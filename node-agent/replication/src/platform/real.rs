@@ -63,10 +63,14 @@ impl Platform {
         wal::Options::default()
     }
 
-    /// Bytes available to unprivileged processes on the file system that contains `path`; `u64::MAX` if unknown.
+    /// Bytes available to unprivileged processes on the file system that contains `path`; `u64::MAX` if unknown. Without a
+    /// free inode there are none.
     pub(crate) fn free_bytes(&self, path: &Path) -> u64 {
         rustix::fs::statvfs(path)
-            .map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize))
+            .map(|stat| match (stat.f_files, stat.f_favail) {
+                (1.., 0) => 0,
+                _ => stat.f_bavail.saturating_mul(stat.f_frsize),
+            })
             .unwrap_or(u64::MAX)
     }
 
