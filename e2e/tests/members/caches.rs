@@ -117,3 +117,14 @@ fn cache_keeps_its_files_for_a_member_in_no_group_and_for_an_empty_group() -> an
         machines.await_served(2, "new", b"new")
     })
 }
+
+#[test]
+fn cache_with_a_stalled_disk_serves_a_large_download() -> anyhow::Result<()> {
+    Setup::tftp().members(1).cache().on_machines(|machines| {
+        let image = random_bytes(1, MIB / 2);
+        machines.put(1, "image", &image)?;
+        machines.await_served(2, "image", &image)?;
+        let _stall = machines.stall_disk(2)?;
+        machines.await_served(2, "image", &image)
+    })
+}

@@ -137,8 +137,8 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
     let mut running_download = Client::Curl { block_size: 512 }
         .start(group.tftp_port(), "image.bin", &running)
         .unwrap();
-    let refusal = exhaust_log(group.tftp_port(), &long).unwrap();
-    assert!(refusal.contains("free some space"), "{refusal}");
+    exhaust_log(group.tftp_port(), &long).unwrap();
+    fetch_all(&group, &[Client::TftpHpa], &long, &content[..MIB]);
     running_download.ends_identical(&content, WITHIN).unwrap();
     // Compaction frees space in the log, so the log may have to be filled again.
     eventually("an empty file is refused, too", DEADLINE, || {
@@ -236,28 +236,28 @@ fn disk_without_a_free_inode_counts_as_full() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Opens and abandons transfers until one is rejected for lack of space. Returns the server's message.
-fn exhaust_log(port: u16, name: &str) -> anyhow::Result<String> {
+/// Opens and abandons transfers until one is served without the log, which shows in its port.
+fn exhaust_log(port: u16, name: &str) -> anyhow::Result<()> {
     let mut buffer = [0; 2048];
     for _ in 0..4000 {
         let sockets = (0..32)
             .map(|_| {
                 let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-                socket.connect((Ipv4Addr::LOCALHOST, port))?;
                 socket.set_read_timeout(Some(Duration::from_secs(5)))?;
-                socket.send(&request(1, name, "octet", &[]))?;
+                socket.send_to(&request(1, name, "octet", &[]), (Ipv4Addr::LOCALHOST, port))?;
                 Ok(socket)
             })
             .collect::<std::io::Result<Vec<_>>>()?;
         for socket in sockets {
-            let Ok(len) = socket.recv(&mut buffer) else {
+            let Ok((len, server)) = socket.recv_from(&mut buffer) else {
                 continue;
             };
-            match decode(&buffer[..len])? {
+            if let Packet::Data { .. } = decode(&buffer[..len])? {
                 // Abandon the transfer with ERROR 0 and an empty message.
-                Packet::Data { .. } => drop(socket.send(&[0, 5, 0, 0, 0])?),
-                Packet::Error { message, .. } if message.contains("disk") => return Ok(message),
-                _ => {}
+                socket.send_to(&[0, 5, 0, 0, 0], server)?;
+                if server.port() != port {
+                    return Ok(());
+                }
             }
         }
     }

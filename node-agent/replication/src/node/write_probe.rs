@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::Node;
 use crate::contract::config::{ConfigError, ConfigVersion};
 use crate::contract::features::Feature;
-use crate::contract::group::{NodeId, Slowness};
+use crate::contract::group::{NodeId, Role, Slowness};
 use crate::member::commit::commit;
 use crate::storage::codec;
 use crate::storage::progress::{SLOW_AFTER, Stall};
@@ -45,9 +45,10 @@ impl Node {
                     self.health().well(HEALTH_PART);
                 }
                 let (applied, waits) = (status.applied_index, status.last_log_index > status.applied_index);
+                let commits = status.serving || status.role == Role::Cache;
                 progress
                     .commits
-                    .sample(SAMPLE_INTERVAL, applied, status.serving && waits);
+                    .sample(SAMPLE_INTERVAL, applied, commits && waits);
                 let is_idle = status.serving && !waits;
                 // Only a write shows that a slow disk has recovered.
                 let has_slow_disk = self

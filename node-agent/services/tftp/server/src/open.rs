@@ -57,6 +57,8 @@ pub(crate) enum Opened {
         /// The ERROR to send if no session can be evicted.
         refusal: Refusal,
     },
+    /// The disk has no room for the session's log entry.
+    LogFull,
     /// The request is refused with this ERROR.
     Refused(Refusal),
     /// Send nothing, so that the client retries: this member lost leadership, or the outcome is unknown.
@@ -204,13 +206,7 @@ pub(crate) async fn open(
             Ok(Outcome::TooManySessionsOfClient) => return Opened::full(true),
             // The file was replaced or removed meanwhile, so look it up again.
             Ok(_) => {}
-            // Send an ERROR instead of dropping the request. Retries cannot succeed until an administrator frees disk
-            // space, and the ERROR tells the client's user why.
-            Err(error @ ProposeError::StorageFull) => {
-                warn!(peer = %key.peer(), %error, "request refused");
-                let message = "the server's disk is full: free some space there";
-                return Opened::Refused(Refusal::new(ErrorCode::DiskFull, message, "disk_full"));
-            }
+            Err(ProposeError::StorageFull) => return Opened::LogFull,
             Err(error) => return uncommitted(&context, key, &error),
         }
     }

@@ -63,20 +63,11 @@ impl Leader {
         if request.kind == RequestKind::Write {
             return self.handle_write(key, &request, rules);
         }
-        // While commits stall, serve a new download without the log. Such a download uses its own port, so this
-        // cannot work behind NAT.
-        if self.context.replica.are_commits_slow()
-            && !tftp_boot::is_confirmation(&request.path)
-            && self.context.options.address_moves.is_none()
-            && !self.sessions.contains_key(&key)
-        {
+        if self.context.replica.are_commits_slow() && self.can_bypass_log(key, &request) {
             if let Some(opening) = self.opening.get_mut(&key) {
                 (opening.is_abandoned, opening.then) = (true, None);
             }
-            if let Err(refusal) = self.read_only.start(key, &request, rules) {
-                self.refuse(key, &request.path, &refusal);
-            }
-            return;
+            return self.bypass_log(key, &request, rules);
         }
         if let Some(opening) = self.opening.get_mut(&key) {
             opening.then = (opening.is_abandoned || opening.request != request).then_some(request);
@@ -102,6 +93,19 @@ impl Leader {
             return;
         }
         self.open(key, request, wanted, Vec::new());
+    }
+
+    /// A new download that the log cannot take is served without it. It then uses its own port, which cannot work behind NAT.
+    fn can_bypass_log(&self, key: SessionKey, request: &Request) -> bool {
+        !tftp_boot::is_confirmation(&request.path)
+            && self.context.options.address_moves.is_none()
+            && !self.sessions.contains_key(&key)
+    }
+
+    fn bypass_log(&mut self, key: SessionKey, request: &Request, rules: &RulesInForce) {
+        if let Err(refusal) = self.read_only.start(key, request, rules) {
+            self.refuse(key, &request.path, &refusal);
+        }
     }
 
     /// Starts opening a session in the background. The `evicted` sessions are closed in the log first.
@@ -228,6 +232,14 @@ impl Leader {
                     self.open(key, request, opening.wanted, evicted);
                 }
             }
+            Opened::LogFull => match self.context.replica.rules() {
+                Ok(rules) if self.can_bypass_log(key, &request) => self.bypass_log(key, &request, &rules),
+                _ => {
+                    let message = "the server's disk is full: free some space there";
+                    let refusal = Refusal::new(ErrorCode::DiskFull, message, "disk_full");
+                    self.refuse(key, &request.path, &refusal);
+                }
+            },
             Opened::Refused(refusal) => self.refuse(key, &request.path, &refusal),
             Opened::Nothing => metrics.request("unknown"),
         }
