@@ -108,6 +108,16 @@ fn leader_on_a_thin_link_commits_a_large_value_in_its_own_term() -> anyhow::Resu
 }
 
 #[test]
+fn file_on_a_thin_link_is_stored_although_it_takes_longer_than_any_timeout() -> anyhow::Result<()> {
+    Setup::tftp().on_machines(|machines| {
+        let leader = machines.await_whole()?;
+        // Both followers' copies take 34 s together.
+        machines.limit_rate(leader, "2mbit")?;
+        machines.put(leader, "initrd", &e2e::data::random_bytes(1, 4 << 20))
+    })
+}
+
+#[test]
 fn only_possible_leader_serves_behind_a_blocked_peer_port_and_is_not_called_down() -> anyhow::Result<()> {
     Setup::kv().witness().virtual_ip().on_machines(|machines| {
         let leader = machines.await_leader()?;

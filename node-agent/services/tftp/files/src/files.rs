@@ -112,6 +112,10 @@ struct Inner<G: Group> {
     /// Whether the last garbage collection has kept content only for the trash.
     has_trash_on_disk: AtomicBool,
     flights: Mutex<BTreeMap<ContentHash, Arc<tokio::sync::Mutex<()>>>>,
+    /// The fetches that the leader has asked for.
+    holds: Mutex<tokio::task::JoinSet<()>>,
+    /// Names the content of each chunk that is sent to a peer.
+    sent: tokio::sync::broadcast::Sender<ContentHash>,
     /// Uploads in progress.
     partials: Mutex<BTreeMap<UploadId, Arc<PartialUpload>>>,
     /// Notified when a partial upload is added to `partials`.
@@ -197,6 +201,8 @@ impl<G: Group> FilesOf<G> {
             sharing: watch::Sender::new(None),
             reviewer: Mutex::default(),
             upstream: Mutex::default(),
+            holds: Mutex::default(),
+            sent: tokio::sync::broadcast::Sender::new(quorum::CONCURRENT_HOLDS_MAX),
             lag: Mutex::default(),
             pins: Mutex::default(),
             has_trash_on_disk: AtomicBool::new(false),

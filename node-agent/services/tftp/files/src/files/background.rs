@@ -70,6 +70,7 @@ impl<G: Group> FilesOf<G> {
             () = self.keep_probing_writes() => {}
             never = self.persist_uploads() => match never {},
         }
+        self.inner.holds.lock().abort_all();
     }
 
     /// The content that the replicated state references but this member's disk lacks, with its sizes. While any is

@@ -286,14 +286,17 @@ impl<G: Group> FilesOf<G> {
             return stream::iter([Ok(encode_response(&ContentResponse::Absent))]).boxed();
         };
         let head = stream::iter([Ok(encode_response(&ContentResponse::Found { size }))]);
-        let bytes =
-            read_from(pin, size, offset).map(|bytes| bytes.map_err(|error| AskError(error.to_string())));
+        let sent = self.inner.sent.clone();
+        let bytes = read_from(pin, size, offset).map(move |bytes| {
+            sent.send(content).ok();
+            bytes.map_err(|error| AskError(error.to_string()))
+        });
         head.chain(bytes).boxed()
     }
 
     fn handle_hold(&self, content: ContentHash, size: u64, source: NodeId) -> ReplyStream {
-        let files = self.clone();
-        with_keepalives(async move {
+        let (files, is_retry) = (self.clone(), self.inner.flights.lock().contains_key(&content));
+        let hold = async move {
             let _pin = files.pin(content);
             files.wait_for_uploads(size).await;
             match files.obtain(content, Some(size), Some(source)).await {
@@ -302,7 +305,19 @@ impl<G: Group> FilesOf<G> {
                     reason: error_chain(&error),
                 },
             }
-        })
+        };
+        if is_retry {
+            return with_keepalives(hold);
+        }
+        // A congested link may break this request, and the fetch must not start over then.
+        let ((done, held), mut holds) = (tokio::sync::oneshot::channel(), self.inner.holds.lock());
+        while holds.try_join_next().is_some() {}
+        holds.spawn(async move { drop(done.send(hold.await)) });
+        with_keepalives(held.map(|held| {
+            held.unwrap_or_else(|_| ContentResponse::Failed {
+                reason: "member is stopping".to_owned(),
+            })
+        }))
     }
 
     fn handle_list(&self, prefixes: Vec<String>, known: Vec<u64>, has_rules: bool) -> ReplyStream {
@@ -443,8 +458,8 @@ impl<G: Group> FilesOf<G> {
         self.fetch(content, size, source).await
     }
 
-    /// Fetches content, trying `source` first, then the leader, then the other members. If a peer fails midway, the
-    /// next one resumes at that offset.
+    /// Fetches content, trying `source` first, then the leader, then the other members. A peer is asked again for as
+    /// long as it sends data, and the next one resumes at that offset.
     async fn fetch(
         &self,
         content: ContentHash,
@@ -464,9 +479,11 @@ impl<G: Group> FilesOf<G> {
         for peer in self.sources(source) {
             // If the hash is wrong and other peers supplied part of the data, fetch the whole content from this peer
             // again.
+            let mut is_alone = writer.size() == 0;
             loop {
-                let is_alone = writer.size() == 0;
+                let before = writer.size();
                 match self.pull(peer, &mut writer, content, size).await? {
+                    PullOutcome::Stuck(_) if writer.size() > before => {}
                     PullOutcome::Stuck(reason) => {
                         attempts.push((peer, reason));
                         break;
@@ -476,7 +493,7 @@ impl<G: Group> FilesOf<G> {
                         Err(error @ ContentError::Mismatch { .. }) => {
                             attempts.push((peer, error.to_string()));
                             writer = new_writer().await?;
-                            if is_alone {
+                            if std::mem::replace(&mut is_alone, true) {
                                 break;
                             }
                         }

@@ -8,16 +8,21 @@ use futures::stream::{self, FuturesUnordered};
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use replication::{Leadership, NodeId, ProposeError};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{FilesOf, Group, PutError, pins};
+use crate::content::CHUNK_BYTES;
 use crate::state::{ContentHash, NewFile};
 
-/// Base timeout for a quorum to store content. It covers several elections and the restart of a member.
+/// Base timeout for a quorum to store content while none of it is sent. It covers several elections and the restart of a
+/// member.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The slowest link speed assumed, in bytes per second. It extends the timeout for large files.
+/// The slowest disk speed assumed, in bytes per second. It extends the timeout for large files.
 const HOLD_BYTES_PER_SECOND: u64 = 1 << 20;
+
+/// Sending counts as progress until this many copies have left, because a member may fail and start over forever.
+const COPIES_SENT_MAX: u64 = 16;
 
 /// Delay before a failed request to store content (`Hold`) is sent to a member again.
 const HOLD_RETRY: Duration = Duration::from_millis(500);
@@ -28,7 +33,7 @@ const HOLD_RETRY: Duration = Duration::from_millis(500);
 const HOLD_REFRESH: Duration = Duration::from_secs(pins::GRACE.as_secs() / 3);
 
 /// Maximum number of concurrent requests for small content, and for content that is stored already.
-const CONCURRENT_HOLDS_MAX: usize = 16;
+pub(super) const CONCURRENT_HOLDS_MAX: usize = 16;
 
 /// Content up to this size is replicated concurrently. All of it crosses the slowest link well within [`HOLD_TIMEOUT`].
 const SMALL_BYTES_MAX: u64 = 256 << 10;
@@ -58,11 +63,10 @@ impl<G: Group> FilesOf<G> {
             }
             false
         };
-        let time = HOLD_TIMEOUT + Duration::from_secs(size / HOLD_BYTES_PER_SECOND);
         tokio::select! {
             done = held => if done { return Ok(()) },
             leadership_lost = self.leadership_lost() => return Err(leadership_lost),
-            () = sleep(time) => {}
+            () = self.stalled(content, size) => {}
         }
         drop(requests);
         let failures = failures.into_inner();
@@ -76,6 +80,19 @@ impl<G: Group> FilesOf<G> {
         })
     }
 
+    /// Resolves when the members have stopped fetching the content from this one. A thin link may take any time.
+    async fn stalled(&self, content: ContentHash, size: u64) {
+        let time = HOLD_TIMEOUT + Duration::from_secs(size / HOLD_BYTES_PER_SECOND);
+        let mut sent = self.inner.sent.subscribe();
+        for _ in 0..=size.div_ceil(CHUNK_BYTES) * COPIES_SENT_MAX {
+            let next = async { while sent.recv().await != Ok(content) {} };
+            if timeout(time, next).await.is_err() {
+                return;
+            }
+        }
+        sleep(time).await;
+    }
+
     /// Like [`Self::replicate`] for all `files`. That can take longer than the grace period, so the members are
     /// regularly asked to keep the content that they have received so far.
     pub(super) async fn replicate_all(&self, files: &[NewFile]) -> Result<(), PutError> {
@@ -85,7 +102,7 @@ impl<G: Group> FilesOf<G> {
         let replicate = |index: usize| self.replicate(contents[index].1, contents[index].0);
         let done = AtomicUsize::new(0);
         let send = async {
-            // Large content goes one at a time, because its timeout assumes that it has the whole link.
+            // Large content goes one at a time, so that each keeps moving on a thin link.
             for (indexes, at_once) in [(0..small, CONCURRENT_HOLDS_MAX), (small..contents.len(), 1)] {
                 let mut sent = stream::iter(indexes).map(replicate).buffered(at_once);
                 while sent.try_next().await?.is_some() {

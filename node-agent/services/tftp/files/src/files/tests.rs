@@ -495,8 +495,11 @@ async fn check_fetch_despite(fault: Fault) {
     );
     assert!(fixture.read(1, content).await == bytes, "{fault:?}");
     assert!(fixture.store(1).verify(content).await.unwrap());
-    let asked = fixture.net.asked.lock().clone();
-    assert_eq!(asked[..2], [2, 3], "{fault:?}");
+    let mut asked = fixture.net.asked.lock().clone();
+    asked.dedup();
+    // A peer is asked again for as long as it sends data.
+    let is_enough = matches!(fault, Fault::Truncates(3));
+    assert_eq!(asked, if is_enough { &[2][..] } else { &[2, 3] }, "{fault:?}");
 }
 
 #[tokio::test]

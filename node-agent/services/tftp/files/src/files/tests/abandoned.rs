@@ -49,8 +49,8 @@ async fn put_that_is_given_up_at_any_moment_leaves_nothing() {
                 puts,
                 ..
             } = &*files.inner;
-            assert!(flights.lock().is_empty());
-            assert!(pins.lock().is_unused());
+            // A fetch that the leader has asked for ends by itself.
+            until_true(|| flights.lock().is_empty() && pins.lock().is_unused()).await;
             assert_eq!(
                 (received.available_permits(), puts.available_permits()),
                 (RECEIVED_MAX, PUTS_MAX)
