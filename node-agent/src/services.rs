@@ -157,8 +157,8 @@ pub(crate) struct Started {
     /// The configuration that the service was started with.
     pub config: LiveConfig,
     pub reconfigure: Reconfigure,
-    /// On an edge cache: the link to its group.
-    pub upstream: Option<UpstreamLink>,
+    /// On an edge cache: the link to its group, and whether copying over it fails.
+    pub upstream: Option<(UpstreamLink, health::Stall)>,
     /// Runs the service while it is polled.
     pub serving: BoxFuture<'static, Result<(), ServeError>>,
     /// Where clients reach the leader.

@@ -221,6 +221,19 @@ fn large_offline_write_crosses_a_thin_uplink() -> anyhow::Result<()> {
 }
 
 #[test]
+fn cache_that_only_small_packets_reach_degrades_its_group() -> anyhow::Result<()> {
+    with_one_member(|machines| {
+        machines.block(CACHE, "meta length gt 1400")?;
+        put(&"x".repeat(5000))?;
+        eventually("the finding", 3 * DEADLINE, || {
+            machines.cli_says("status --check", 4, "cannot copy from it")
+        })?;
+        machines.unblock(CACHE)?;
+        machines.await_cli("status --check", 0, "").map(drop)
+    })
+}
+
+#[test]
 fn cache_on_an_old_copy_of_its_disk_loses_no_later_offline_write() -> anyhow::Result<()> {
     with_one_member(|machines| {
         let (data, copy) = (machines.data(CACHE), machines.disk(CACHE).join("copy"));

@@ -54,8 +54,9 @@ pub(super) struct CheckIn {
     format: Option<u32>,
 }
 
-/// On an edge cache: reports its health to the group, and raises an alarm while no member responds. Never returns.
-pub async fn check_in(config: LiveConfig, lacks: Lacks, upstream: UpstreamLink) {
+/// On an edge cache: reports its health to the group, and raises an alarm while no member responds. A link may pass reports and
+/// nothing larger, so `stall` says for how long the copying has failed, and why. Never returns.
+pub async fn check_in(config: LiveConfig, lacks: Lacks, (upstream, stall): (UpstreamLink, Stall)) {
     let (health, ports, mut heard) = (config.node().health(), OwnPorts::default(), Instant::now());
     let reporting = async {
         loop {
@@ -75,7 +76,10 @@ pub async fn check_in(config: LiveConfig, lacks: Lacks, upstream: UpstreamLink) 
                 .await
             {
                 heard = Instant::now();
-                health.well(HEALTH_PART);
+                match stall().filter(|(lasts, _)| *lasts >= SILENCE_MAX) {
+                    Some((_, why)) => health.trouble(HEALTH_PART, format!("{NOT_COPYING}: {why}")),
+                    None => health.well(HEALTH_PART),
+                }
             } else if heard.elapsed() >= SILENCE_MAX / 2 {
                 health.trouble(HEALTH_PART, DISCONNECTED);
             }
@@ -90,6 +94,12 @@ pub async fn check_in(config: LiveConfig, lacks: Lacks, upstream: UpstreamLink) 
 }
 
 const DISCONNECTED: &str = "this edge cache reaches no member that has a leader, so its data may be stale";
+
+const NOT_COPYING: &str =
+    "this edge cache reaches its group but cannot copy from it, so its data may be stale";
+
+/// Says for how long an edge cache has failed to copy its group's data, and why; `None` while that works.
+pub type Stall = Arc<dyn Fn() -> Option<(Duration, String)> + Send + Sync>;
 
 /// The edge caches that a member knows. Clones share them.
 #[derive(Clone)]

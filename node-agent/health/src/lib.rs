@@ -28,6 +28,7 @@ use tokio::sync::watch;
 
 use crate::discovery::Discovery;
 pub use backups::Backups;
+pub use caches::Stall;
 pub use caches::{Caches, check_in};
 pub use client_port::HEALTH_PART as CLIENT_PORT_HEALTH_PART;
 pub use files::FilesReport;
@@ -165,7 +166,7 @@ impl Monitor {
     pub fn restored_elsewhere(&self, archive: &str) -> Option<u64> {
         let observed = &self.0.observed;
         let is_elsewhere = observed.origin.is_from(archive, &observed.node.status()) == Some(false)
-            && observed.config.own().deployment() == operator_api::config::Deployment::Machine;
+            && observed.config.own().deployment() == Deployment::Machine;
         self.origin()
             .filter(|_| is_elsewhere)?
             .last_index?

@@ -48,7 +48,7 @@ pub(super) struct Parts {
     live: LiveConfig,
     reconfigure: Reconfigure,
     lacks: Lacks,
-    upstream: Option<UpstreamLink>,
+    upstream: Option<(UpstreamLink, health::Stall)>,
     contents: Option<Arc<dyn backup::ContentSource>>,
 }
 
@@ -123,8 +123,8 @@ impl BackgroundTasks {
             tasks.spawn(monitor.clone().run(start.are_sources_agreed));
             tasks.spawn(config_changes::follow(live.clone(), monitor.clone(), seeds));
         }
-        if let Some(upstream) = start.started.upstream {
-            tasks.spawn(health::check_in(live.clone(), lacks, upstream.clone()));
+        if let Some((upstream, stall)) = start.started.upstream {
+            tasks.spawn(health::check_in(live.clone(), lacks, (upstream.clone(), stall)));
             let cache = node.clone();
             tasks.spawn(async move { match cache.copy_config(&upstream).await {} });
         }

@@ -44,8 +44,9 @@ pub(super) fn shown(
         without_room: (!measured.has_room(&state)).into(),
     })?;
     let (told, held, of_store) = (cache.clone(), replica.clone(), started.detail);
+    let watched = cache.clone();
     Ok(Started {
-        upstream: Some(upstream),
+        upstream: Some((upstream, Arc::new(move || watched.trouble()))),
         detail: Arc::new(move || detail(&told, &held, of_store())),
         lacks: Arc::new(move || cache.not_ready(&replica)),
         ..started

@@ -66,10 +66,10 @@ pub(super) fn beside(
             without_room: progress.left_out,
         }
     })?;
-    let (following, shown) = (cache.clone(), cache.clone());
+    let (following, shown, watched) = (cache.clone(), cache.clone(), cache.clone());
     let (served, transfers) = (started.serving, started.detail);
     Ok(Started {
-        upstream: Some(upstream),
+        upstream: Some((upstream, Arc::new(move || watched.stall()))),
         serving: Box::pin(async move {
             tokio::select! {
                 ended = served => ended,

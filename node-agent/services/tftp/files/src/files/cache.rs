@@ -154,6 +154,8 @@ struct Inner<G: Group, L> {
 struct CacheState {
     /// Content still to be fetched, with its size.
     lacking: BTreeMap<ContentHash, u64>,
+    /// When content last arrived at this site, or none was missing.
+    advanced_at: Option<Instant>,
     left_out: BTreeSet<FilePath>,
     /// Files that clients have requested but that are not cached yet.
     asked: BTreeSet<FilePath>,
@@ -253,6 +255,20 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             left_out: cache.left_out.len(),
             trouble: self.inner.feed.outage(),
         }
+    }
+
+    /// For how long the file list or the missing content has not arrived, and why; `None` while both do.
+    #[must_use]
+    pub fn stall(&self) -> Option<(Duration, String)> {
+        let cache = self.inner.cache.lock();
+        let waited = cache.advanced_at.filter(|_| !cache.lacking.is_empty());
+        let content = waited.and_then(|since| since.elapsed().checked_sub(RECHECK_EVERY));
+        let content = content.map(|lasts| (lasts, "the content of files does not arrive".to_owned()));
+        self.inner.feed.outage().or(content)
+    }
+
+    fn note_progress(&self) {
+        self.inner.cache.lock().advanced_at = Some(Instant::now());
     }
 
     /// The reason why the cache is not ready, if it has no files and has not reached the upstream group yet.
@@ -529,7 +545,9 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         if lacking.is_empty() && !cache.lacking.is_empty() {
             self.inner.complete.notify_one();
         }
-        cache.lacking = lacking;
+        if std::mem::replace(&mut cache.lacking, lacking).is_empty() {
+            cache.advanced_at = Some(Instant::now());
+        }
         fetch
     }
 
@@ -611,6 +629,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
                 self.inner.rate_limiter.take(chunk.len()).await;
             }
             writer.write(chunk).await.map_err(DownloadError::Disk)?;
+            self.note_progress();
             if !self.is_wanted(&content) {
                 return Err(DownloadError::FileUpstream(
                     "the content is no longer needed".to_owned(),
@@ -646,6 +665,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
                 }
             };
             if wait.should_wait(bytes, Instant::now()) {
+                self.note_progress();
                 return Err(DownloadError::FileUpstream(
                     "another cache at this site is fetching the content".to_owned(),
                 ));

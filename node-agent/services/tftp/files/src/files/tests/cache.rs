@@ -175,6 +175,20 @@ async fn kept_comparison_of_the_list_ends_with_a_new_rule() {
     assert_eq!(files.differing(query()), []);
 }
 
+#[tokio::test(start_paused = true)]
+async fn cache_that_gets_the_list_but_no_content_reports_a_stall() {
+    let (group, link, edge) = connected().await;
+    let version = group.put("image", b"content").await.unwrap();
+    group.files[&1]
+        .inner
+        .store
+        .remove(&BlobKey::Raw(version.content))
+        .unwrap();
+    let cache = Cache::new(edge.files[&1].clone(), link, alone(), all());
+    run_until(&cache, || cache.stall().is_some()).await;
+    assert!(cache.stall().unwrap().1.contains("content"));
+}
+
 #[tokio::test]
 async fn cache_of_a_group_without_files_is_ready() {
     let (_group, link, edge) = connected().await;
