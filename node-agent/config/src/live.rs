@@ -324,15 +324,20 @@ impl LiveConfig {
         self.0.part == Part::Cache && self.0.own.borrow().service.kind() == ServiceKind::Kv
     }
 
-    /// Makes a store's edge cache depend on its rules from now on, if it has a client CA or its group allows only some
-    /// host names. The members never see the certificates of a cache's clients, so only the cache can refuse them.
+    /// Makes a store's edge cache depend on its rules from now on, if it has a client CA or its group checks
+    /// certificates. The members never see the certificates of a cache's clients, so only the cache can refuse them.
     fn notice_certificate_rules(&self, newest: Option<&ConfigVersion>) {
         if !self.is_kv_cache() || self.0.state.borrow().checks_certificates {
             return;
         }
         let has_ca = matches!(&self.own().service, ServiceSettings::Kv(kv) if kv.client_ca_file.is_some());
-        let group = newest.and_then(|newest| self.open(newest).ok()?.config);
-        if has_ca || group.is_some_and(|group| group.options.contains_key(CLIENT_HOSTS)) {
+        let Version { config, required, .. } = newest
+            .and_then(|newest| self.open(newest).ok())
+            .unwrap_or_default();
+        if has_ca
+            || !required.is_empty()
+            || config.is_some_and(|group| group.options.contains_key(CLIENT_HOSTS))
+        {
             self.0.state.send_modify(|state| state.checks_certificates = true);
             self.set_rules(Err(NoRules::Pending));
         }
@@ -361,6 +366,12 @@ impl LiveConfig {
             crate::protections::check(&self.own(), &written).map(drop)?;
         }
         let (wanted, stored) = self.wanted(newest)?;
+        if self.0.part != Part::Witness && !stored.required.is_empty() {
+            let own = crate::protections::of_machine(&self.own(), &stored.required);
+            if let Some(option) = stored.required.difference(&own).next() {
+                anyhow::bail!("most members have {option}, and this machine lacks it: add it, and restart");
+            }
+        }
         let next = self.effective().changed_to(&wanted)?;
         reconfigure(&next)?;
         let (version, since_ms) = newest.map_or((0, 0), |newest| (newest.version, newest.unix_ms));

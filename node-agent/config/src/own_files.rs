@@ -16,6 +16,7 @@ use crate::effective::{Part, Reading, read_own_files};
 use crate::effects::restricts_access;
 use crate::live::LiveConfig;
 use crate::merge::{Digests, Edit, Facts, OwnFiles, PER_MACHINE, compare, shared_digests};
+use crate::protections::of_machine;
 use crate::version::Version;
 
 const BASELINE_FILE: &str = "config-baseline.json";
@@ -100,6 +101,7 @@ impl LiveConfig {
                     tracing::warn!(%error, "cannot record the state of the configuration file");
                 }
                 (files.config, files.version) = (config, number);
+                files.protections = Some([of_machine(&own, &version.required), version.required.clone()]);
             }
             None => files.running = self.running_digests(),
         }

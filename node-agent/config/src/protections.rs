@@ -1,5 +1,9 @@
-//! `protections.json` in the data directory: the restrictions that only this machine's file decides, as it last had them.
-//! No other member would notice that one has [lapsed](Lapse).
+//! The restrictions that only a machine's own file decides, so that no edit shows when one has [lapsed](Lapse).
+//!
+//! `protections.json` in the data directory has them as the machine last had them. A new disk has no such record, so the
+//! group also requires of every machine what most of its members have.
+
+use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail};
 use base::StateFile;
@@ -10,7 +14,8 @@ use operator_api::config::{Lapse, ServiceSettings};
 use serde_json::{Value, json};
 
 use crate::effective::{FILE_BYTES_MAX, read_own_files};
-use crate::effects::USERS;
+use crate::effects::{CLIENT_CA, USERS};
+use crate::{ChangeError, LiveConfig};
 
 const FILE: &str = "protections.json";
 const CRL: &str = "service.clientCrlFile";
@@ -49,26 +54,47 @@ pub(super) fn check(own: &MemberConfig, written: &Value) -> anyhow::Result<(Grou
         .context("check this machine's access rules, and delete the record of them")?
         .unwrap_or_default();
     whole.files = read_own_files(own).0.files;
-    if let ServiceSettings::Kv(kv) = &own.service
-        && let Some(cas) = &kv.client_ca_file
-        && base::TextInput::from(cas.as_path())
-            .read(FILE_BYTES_MAX)
-            .map_or_else(
-                |_| former.options.contains_key(CRL),
-                |pem| has_revocation_list(&pem),
-            )
-    {
-        whole.options.insert(CRL.to_owned(), json!(cas));
-    }
+    add_inline_lists(&mut whole, own, former.options.contains_key(CRL));
     if let Some(lapse) = openings(own, &former, &whole).find(|lapse| !lapse.is_stated_in(written)) {
         bail!("{lapse}. If you mean that, delete {}", file.path().display());
     }
     Ok((former, whole))
 }
 
-/// A client CA's file may hold the revocation lists too.
-fn has_revocation_list(pem: &[u8]) -> bool {
-    String::from_utf8_lossy(pem).contains("-----BEGIN X509 CRL-----")
+/// A client CA's file may hold the revocation lists too. `if_unreadable` stands in for a file that is being replaced.
+fn add_inline_lists(whole: &mut GroupConfig, own: &MemberConfig, if_unreadable: bool) {
+    let has_list = |pem: Vec<u8>| String::from_utf8_lossy(&pem).contains("-----BEGIN X509 CRL-----");
+    if let ServiceSettings::Kv(kv) = &own.service
+        && let Some(cas) = &kv.client_ca_file
+        && base::TextInput::from(cas.as_path())
+            .read(FILE_BYTES_MAX)
+            .map_or(if_unreadable, has_list)
+    {
+        whole.options.insert(CRL.to_owned(), json!(cas));
+    }
+}
+
+/// The options that a group can require.
+pub const REQUIRABLE: [&str; 2] = [CLIENT_CA, CRL];
+
+/// Those of [`REQUIRABLE`] that `own` has. Blocks.
+pub(super) fn of_machine(own: &MemberConfig, required: &BTreeSet<String>) -> BTreeSet<String> {
+    let mut whole = GroupConfig::of_whole_file(own);
+    add_inline_lists(&mut whole, own, required.contains(CRL));
+    let has = |option: &&str| whole.options.contains_key(*option);
+    REQUIRABLE.into_iter().filter(has).map(str::to_owned).collect()
+}
+
+impl LiveConfig {
+    /// On the leader: makes the group require these options of every machine.
+    pub async fn require(&self, options: BTreeSet<String>) -> Result<(), ChangeError> {
+        let comment = "what most members require of clients' certificates".to_owned();
+        let amended = self.amend(comment, move |_, next| {
+            next.required = options;
+            Ok(())
+        });
+        amended.await.map(drop)
+    }
 }
 
 /// Without its own users file, an edge cache admits all of its group's users.

@@ -30,7 +30,7 @@ pub(super) fn export(keys: &Keys, own: &MemberConfig, bytes: &[u8], to: ExportTo
     label.required.extend(client_ca(own).options.into_keys());
     Some(match to {
         ExportTo::Backup if label != Label::default() => keys::with_label(&exported, &label),
-        ExportTo::EdgeCache if version.has_read_rules() => exported,
+        ExportTo::EdgeCache if version.has_read_rules() || !version.required.is_empty() => exported,
         _ if version.is_exported() => exported,
         _ => Vec::new(),
     })

@@ -1,5 +1,7 @@
 //! One version of the group's configuration. It holds tokens, passwords and private keys, so its JSON is encrypted.
 
+use std::collections::BTreeSet;
+
 use keys::{DataKeys, Unreadable};
 use operator_api::admin::tokens::AdminToken;
 use operator_api::config::group::GroupConfig;
@@ -28,6 +30,9 @@ pub(super) struct Version {
     /// Since log format 14; see `former_rules.rs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former_rules: Vec<ReadRules>,
+    /// Since log format 15: the options of each machine that every member and edge cache must have; see `protections.rs`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) required: BTreeSet<String>,
 }
 
 /// When the group returns to the version `to`. Times are milliseconds since the Unix epoch.

@@ -19,6 +19,8 @@ pub struct FilesReport {
     pub stale: Digests,
     overridden: Digests,
     notices: Vec<String>,
+    /// The member's own part of [`member_config::OwnFiles::protections`].
+    pub protections: Option<BTreeSet<String>>,
 }
 
 impl FilesReport {
@@ -43,7 +45,8 @@ impl Monitor {
     }
 
     pub(super) fn files_report(&self) -> FilesReport {
-        let found = &self.0.observed.config.compared().found;
+        let files = self.0.observed.config.compared();
+        let found = &files.found;
         let votes = found
             .edits
             .iter()
@@ -55,6 +58,7 @@ impl Monitor {
             stale: found.stale.clone(),
             overridden: found.overridden.clone(),
             notices: self.0.recent.lock().notices.clone(),
+            protections: files.protections.clone().map(|[own, _]| own),
         }
     }
 

@@ -207,6 +207,7 @@ impl Node {
             let stored = self.store_config(follows, &next).await;
             is_storing.store(false, Relaxed);
             stored.map_err(|error| error.to_string())?;
+            self.member.hooks.expects_config.send_replace(next.version > 0);
         }
     }
 }
