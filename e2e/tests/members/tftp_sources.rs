@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::ensure;
 use e2e::clock::DEADLINE;
 use e2e::site::ensure_alarm;
-use e2e::{Group, Setup, eventually};
+use e2e::{Group, Setup, Site as _, eventually};
 use serde_json::json;
 
 /// The group's files as `NAME=SIZE`, read at one moment.
@@ -79,4 +79,22 @@ fn many_small_files_of_a_source_are_imported_up_to_the_limit() -> anyhow::Result
         ensure!(files(&group)? == expected);
         Ok(())
     })
+}
+
+#[test]
+fn source_that_is_tied_to_no_member_by_a_change_raises_an_alarm() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    fs::write(root.path().join("menu"), "1")?;
+    let mut source = json!({"type": "directory", "name": "boot", "directory": root.path()});
+    let group = Setup::tftp()
+        .members(1)
+        .options(json!({"sources": [source]}))
+        .local()?;
+    group.await_cli("files ls", 0, "menu")?;
+    source["member"] = json!("typo");
+    let config = json!({"service": {"kind": "tftp", "sources": [source]}});
+    group.cli_with_file("config apply", &config)?;
+    group
+        .await_cli("status --check", 4, "which is not a member")
+        .map(drop)
 }

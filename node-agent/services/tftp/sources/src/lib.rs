@@ -178,7 +178,7 @@ impl Sources {
             let (leadership, mut checks) = (self.orphans.control.replica.leadership(), 0);
             loop {
                 if let Some(configured) = self.configured.take() {
-                    self.replace(&mut tasks, &mut running, configured);
+                    self.replace(&mut tasks, &mut running, configured).await;
                 }
                 let tidy = async {
                     let is_leader = leads(&leadership.borrow());
@@ -194,7 +194,12 @@ impl Sources {
     }
 
     /// Stops the sources that are gone or have changed, and starts the new ones.
-    fn replace(&self, tasks: &mut JoinSet<()>, running: &mut Running, configured: BTreeMap<String, Source>) {
+    async fn replace(
+        &self,
+        tasks: &mut JoinSet<()>,
+        running: &mut Running,
+        configured: BTreeMap<String, Source>,
+    ) {
         while tasks.try_join_next().is_some() {}
         self.orphans.control.configured.send_modify(|known| {
             let definitions = configured
@@ -208,16 +213,17 @@ impl Sources {
                     .cloned(),
             );
         });
-        running.retain(|name, (settings, task)| {
-            let stays = configured
+        let ended = running.extract_if(.., |name, (settings, _)| {
+            configured
                 .get(name)
-                .is_some_and(|source| source.settings == *settings);
-            if !stays {
-                task.abort();
-                self.pending.finish(name);
-            }
-            stays
+                .is_none_or(|source| source.settings != *settings)
         });
+        for (name, (_, task)) in Vec::from_iter(ended) {
+            // A task clears its source's alarm when it ends, so its successor must start later.
+            task.abort();
+            while !task.is_finished() && tasks.join_next().await.is_some() {}
+            self.pending.finish(&name);
+        }
         for (name, source) in configured {
             running.entry(name).or_insert_with_key(|name| {
                 let sync = SourceSync::new(name, &source, &self.orphans);
