@@ -141,12 +141,15 @@ fn removed_kernel_of_an_assigned_profile_degrades_the_group_until_no_device_need
 }
 
 #[test]
-fn boot_with_once_replaces_no_profile_that_another_device_boots_every_time() -> anyhow::Result<()> {
+fn boot_with_once_replaces_no_profile_that_a_device_boots_every_time() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         let boot = "boot /var/lib/quorate/linux --profile live --cmdline";
         machines.cli(&format!("{boot} live --device web1"))?;
-        let refused = format!("{boot} install --once --device web2");
-        machines.cli_says(&refused, 1, "web1 boots the profile `live` every time")?;
+        for device in ["web1", "web2"] {
+            let refused = format!("{boot} install --once --device {device}");
+            machines.cli_says(&refused, 1, "web1 boots the profile `live` every time")?;
+        }
+        machines.cli("profiles assign local web1")?;
         machines
             .cli(&format!("{boot} install --once --device web1"))
             .map(drop)

@@ -168,16 +168,9 @@ pub(crate) async fn assign(
     warn_of_proxy_dhcp(leader, devices.iter().any(needs_answer_all)).await
 }
 
-/// Whether a device boots this profile every time, apart from the `reassigned` ones.
-pub(crate) async fn is_permanent(
-    leader: &Leader,
-    profile: &str,
-    reassigned: &[DeviceName],
-) -> anyhow::Result<bool> {
-    let mut devices = devices::list(leader, Selection::All).await?;
-    for name in reassigned.iter().map(DeviceName::to_string) {
-        devices.retain(|device| device.name != name && !device.identifiers.contains(&name));
-    }
+/// Whether a device boots this profile every time.
+pub(crate) async fn is_permanent(leader: &Leader, profile: &str) -> anyhow::Result<bool> {
+    let devices = devices::list(leader, Selection::All).await?;
     let mut assignments = devices.iter().filter_map(|device| device.assignment.as_ref());
     Ok(assignments.any(|own| own.profile == profile && !own.once))
 }

@@ -444,9 +444,7 @@ impl Transaction<'_> {
         let inventory = self.inventory;
         inventory.changed = self.at.index;
         inventory.retire(self.freed);
-        for profile in self.assigned.iter().filter_map(|(_, target, _)| target.once()) {
-            inventory.mark_installer(profile.clone());
-        }
+        inventory.mark_assigned(self.assigned.iter().map(|(_, target, _)| target));
         let is_gone =
             |(name, before): (_, &Option<_>)| before.is_some() && !inventory.devices.contains_key(name);
         if self.before.iter().any(is_gone) {

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Deadline, Device, DeviceName, Inventory, Origin, Profile, ProfileName, Refusal, StoredFiles, Target,
+    Deadline, Device, DeviceName, DeviceRecord, Inventory, Origin, Profile, ProfileName, Refusal,
+    StoredFiles, Target,
 };
 
 /// Maximum number of ignored identifiers. Applying the log depends on it.
@@ -20,7 +21,7 @@ const TRASHED_MAX: usize = 64;
 pub struct Safeguards {
     /// The UUIDs and serial numbers that an administrator knows to be shared, in canonical form.
     ignored: BTreeSet<Device>,
-    /// The profiles that were marked as installing, or assigned once. A name stays when its profile is removed, because
+    /// The profiles that were marked as installing, or assigned once while no device booted them every time. A name stays when its profile is removed, because
     /// a manifest may bring that back.
     installers: BTreeSet<ProfileName>,
     /// The profiles that commands have removed or replaced, oldest first. Their files are in the trash.
@@ -130,10 +131,18 @@ impl Inventory {
                     .chain(&record.imported)
             });
             Safeguards {
-                installers: targets.filter_map(Target::once).cloned().collect(),
+                installers: installers_among(targets, self.devices.values()),
                 ..Safeguards::default()
             }
         })
+    }
+
+    /// Marks the profiles that these new assignments show to be installers.
+    pub(crate) fn mark_assigned<'a>(&mut self, targets: impl Iterator<Item = &'a Target>) {
+        let new = targets.filter(|target| target.once().is_some_and(|profile| !self.installs(profile)));
+        for profile in installers_among(new, self.devices.values()) {
+            self.mark_installer(profile);
+        }
     }
 
     pub(crate) fn mark_installer(&mut self, profile: ProfileName) {
@@ -168,4 +177,20 @@ impl Inventory {
         }
         Ok(())
     }
+}
+
+/// The profiles that `targets` boot once, except those that a device boots every time, which are live systems.
+fn installers_among<'a, 'b>(
+    targets: impl Iterator<Item = &'a Target>,
+    records: impl Iterator<Item = &'b DeviceRecord>,
+) -> BTreeSet<ProfileName> {
+    let mut profiles = BTreeSet::from_iter(targets.filter_map(Target::once).cloned());
+    for record in records {
+        match record.assignment.as_ref().map(|own| &own.target) {
+            _ if profiles.is_empty() => break,
+            Some(Target::Always(profile)) => drop(profiles.remove(profile)),
+            _ => {}
+        }
+    }
+    profiles
 }

@@ -182,6 +182,7 @@ fn installer_replaces_no_other_profile_that_a_device_boots_every_time() {
     };
     assert_eq!(group.inventory.permanent_device(&name, &installer), None);
     group.assign(port(1), always());
+    group.assign(port(2), once());
     assert_eq!(
         group.inventory.permanent_device(&name, &installer),
         Some(&port(1))
