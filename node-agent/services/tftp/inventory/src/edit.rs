@@ -357,7 +357,14 @@ impl Transaction<'_> {
             }
             Action::Assign(target) => target,
             Action::Import(target) => {
-                let was_imported = record.imported.replace(target.clone()).as_ref() == Some(&target);
+                let former = record.imported.replace(target.clone());
+                // An order that a later sheet has withdrawn counts as started, so that the earlier sheet cannot repeat it.
+                let is_withdrawn =
+                    former.as_ref().is_some_and(|own| own.once().is_some()) && target.once().is_none();
+                record.last_start = record
+                    .last_start
+                    .max((is_withdrawn && self.inventory.has_safeguards()).into());
+                let was_imported = former.as_ref() == Some(&target);
                 if was_imported || current.is_some_and(|own| own.target == target) {
                     return Ok(None);
                 }

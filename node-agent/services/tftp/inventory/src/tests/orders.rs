@@ -173,6 +173,14 @@ fn unchanged_row_without_a_name_revives_no_cancelled_order() {
 }
 
 #[test]
+fn order_that_a_sheet_has_withdrawn_waits_when_the_earlier_sheet_returns() {
+    let mut group = Group::new();
+    group.import(once(), before(2)).unwrap();
+    group.import(Target::Local, Terms::default()).unwrap();
+    assert!(group.import(once(), before(2)).unwrap()[0].is_waiting);
+}
+
+#[test]
 fn installer_replaces_no_other_profile_that_a_device_boots_every_time() {
     let (mut group, name) = (Group::new(), "debian".parse().unwrap());
     let stored = group.inventory.profile(&name).unwrap().clone();
