@@ -160,7 +160,7 @@ pub fn selection(state: &TftpState, identity: &Identity, nonce: u64) -> String {
     match effective_choice(state, identity) {
         Choice::Always(profile) => format!("#!ipxe\n{}", run(profile, PROFILE_SCRIPT, None)),
         Choice::Once(profile, generation) => {
-            let nonce = profile.nonce(nonce);
+            let nonce = state.inventory().nonce(identity, nonce);
             let ticket = Ticket { generation, nonce };
             format!(
                 "#!ipxe\nset quorate-once {ticket}\n{}",

@@ -7,8 +7,11 @@ use std::collections::BTreeMap;
 
 use crate::{
     At, Confirmation, Device, DeviceName, DeviceRecord, IDENTIFIERS_MAX, Identity, Inventory, Loader, Origin,
-    ProfileName, Refusal, Started, StoredFiles, Target,
+    Profile, ProfileName, Refusal, Start, Started, StoredFiles, Target,
 };
+
+const NONCE_MARK: u64 = 0b11 << 62;
+const NONCE_RANDOM_BITS: u32 = 42;
 
 /// What a machine boots now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,15 +139,47 @@ impl Inventory {
         !self.is_for_another_profile(confirmation) && self.confirmed(confirmation, files).is_some()
     }
 
-    /// Whether the machine has loaded another profile than the assigned one. A group that is rebuilt counts its generations
-    /// from the start, so a former group's ticket may have a valid one. The leader asks this before it writes the entry.
+    /// The number in a machine's ticket: two bits that are set, 20 bits of a hash of its profile and its variables, and 42 bits
+    /// of `random`.
+    #[must_use]
+    pub fn nonce(&self, identity: &Identity, random: u64) -> u64 {
+        let record = self.record_of(identity).map(|(_, record)| record);
+        let name = record.and_then(DeviceRecord::profile);
+        let profile = name.and_then(|name| self.profile(name));
+        let cmdline = profile.and_then(|profile| match &profile.start {
+            Start::Kernel { cmdline, .. } => Some(cmdline),
+            Start::Script(_) | Start::Nothing => None,
+        });
+        let (name, variables) = (name.map(ProfileName::to_string), self.variables(record));
+        let files = profile.into_iter().flat_map(Profile::stored_files);
+        let texts = name
+            .iter()
+            .chain(cmdline)
+            .chain(files)
+            .chain(variables.iter().flat_map(<[_; 2]>::from));
+        // FNV-1a. Members and edge caches of different versions must agree on it.
+        let hash = texts
+            .flat_map(|text| text.bytes().chain([0]))
+            .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+                (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+            });
+        NONCE_MARK | ((hash & 0xf_ffff) << NONCE_RANDOM_BITS) | (random % (1 << NONCE_RANDOM_BITS))
+    }
+
+    /// Whether the machine has loaded another profile or other variables than its pending order has now, as from an edge
+    /// cache that was cut off, or from a former group. The leader asks this before it writes the entry. Tickets of versions
+    /// up to cdc92fe8 lack the mark, and say nothing about that.
     #[must_use]
     pub fn is_for_another_profile(&self, confirmation: &Confirmation) -> bool {
         let Confirmation::Ticket { identity, nonce, .. } = confirmation else {
             return false;
         };
-        let assigned = self.record_of(identity).and_then(|(_, record)| record.profile());
-        assigned.is_some_and(|profile| !profile.fits_nonce(*nonce))
+        let assignment = self
+            .record_of(identity)
+            .and_then(|(_, record)| record.assignment.as_ref());
+        assignment.is_some_and(|own| own.started.is_none())
+            && nonce & NONCE_MARK == NONCE_MARK
+            && self.nonce(identity, *nonce) != *nonce
     }
 
     /// The variables for a device's templates: its own over those of `default`. An empty cell of a sheet overrides none.

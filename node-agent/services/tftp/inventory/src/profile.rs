@@ -85,21 +85,6 @@ impl ProfileName {
         format!("{PROFILES}{self}/")
     }
 
-    /// The number in a ticket for this profile: two bits that are set, 20 bits of the name's hash, and 42 of `random`.
-    #[must_use]
-    pub fn nonce(&self, random: u64) -> u64 {
-        // FNV-1a. Members and edge caches of different versions must agree on it.
-        let hash = self.0.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
-        NONCE_MARK | ((hash & 0xf_ffff) << NONCE_RANDOM_BITS) | (random % (1 << NONCE_RANDOM_BITS))
-    }
-
-    /// Whether a ticket may be for this profile. Those of versions up to cdc92fe8 lack the mark, and name no profile.
-    pub(crate) fn fits_nonce(&self, nonce: u64) -> bool {
-        nonce & NONCE_MARK != NONCE_MARK || self.nonce(nonce) == nonce
-    }
-
     /// The script that runs the profile. The server generates it, unless an administrator has stored one.
     #[must_use]
     pub fn script_path(&self) -> String {
@@ -204,6 +189,4 @@ pub(crate) fn is_name(name: &str) -> bool {
         && name.chars().all(is_name_character)
 }
 
-const NONCE_MARK: u64 = 0b11 << 62;
-const NONCE_RANDOM_BITS: u32 = 42;
 const SOURCE_EXTENSION: &str = ".j2";

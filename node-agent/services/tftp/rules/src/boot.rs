@@ -128,7 +128,7 @@ impl Naming {
                 name,
                 Some(Ticket {
                     generation: *generation,
-                    nonce: name.nonce(nonce),
+                    nonce: files.local(|state| state.inventory().nonce(identity, nonce)),
                 }),
             ),
             Choice::Local | Choice::Held(_) | Choice::Conflict(_) => return Ok(grub::LOCAL.to_owned()),

@@ -69,19 +69,20 @@ fn ticket_is_refused_after_the_deadline_until_a_sheet_moves_that() {
 }
 
 #[test]
-fn ticket_with_the_right_generation_is_refused_for_another_profile() {
+fn ticket_with_the_right_generation_is_refused_for_other_variables() {
     let (mut group, server) = (Group::new(), machine(1, "", ""));
     group.import(once(), before(2)).unwrap();
-    let Choice::Once(profile, generation) = group.choice(&server) else {
+    let Choice::Once(_, generation) = group.choice(&server) else {
         panic!("the machine has no order");
     };
-    let other: ProfileName = "memtest".parse().unwrap();
-    let refused = [
-        profile.nonce(u64::MAX),
-        other.nonce(u64::MAX),
-        u64::MAX - (1 << 62),
-    ]
-    .map(|nonce| {
+    let outdated = group.inventory.nonce(&server, u64::MAX);
+    let mut correction = Edit::of(port(1), Action::Keep);
+    correction
+        .variables
+        .insert("disk".to_owned(), Some("/dev/sdb".to_owned()));
+    group.edit(vec![correction]).unwrap();
+    let (current, unmarked) = (group.inventory.nonce(&server, u64::MAX), u64::MAX - (1 << 62));
+    let refused = [current, outdated, unmarked].map(|nonce| {
         let identity = server.clone();
         group.inventory.is_for_another_profile(&Confirmation::Ticket {
             identity,
