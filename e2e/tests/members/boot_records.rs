@@ -506,3 +506,18 @@ fn firmware_in_two_networks_gets_its_own_answers_through_a_failover_and_then_boo
         Ok(())
     })
 }
+
+#[test]
+fn edge_cache_that_no_longer_copies_devices_forgets_their_orders() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        ticket(&server(2), "52-54-00-00-00-01__")?;
+        machines.edit(2, |file| file["prefixes"] = json!(["quorate-boot/profiles/"]))?;
+        machines.start_configured(2)?;
+        eventually("the order is gone", DEADLINE, || {
+            let url = format!("http://{}/quorate-boot/select/52-54-00-00-00-01__", server(2));
+            let (status, script) = curl(url).response()?;
+            ensure!(status < 500 && !script.contains("debian"), "{script}");
+            Ok(())
+        })
+    })
+}

@@ -155,10 +155,27 @@ impl<G: Group> FilesOf<G> {
         })
     }
 
-    /// Keeps this edge cache's inventory equal to its group's, unless its `prefixes` leave network boot out.
+    /// Keeps this edge cache's inventory equal to its group's, or empty if its `prefixes` leave the devices out.
     pub(super) async fn keep_mirroring(&self, link: &impl FileUpstream, prefixes: &[String]) -> Infallible {
         let covers = |prefix: &String| DEVICES.starts_with(prefix) || prefix.starts_with(DEVICES);
         if !prefixes.is_empty() && !prefixes.iter().any(covers) {
+            let nothing = || {
+                let cursor = Cursor {
+                    group: None,
+                    changed: self.local(|state| state.inventory().changed()),
+                    withheld: None,
+                };
+                let head = Head {
+                    cursor,
+                    restored_at: 0,
+                    is_whole: true,
+                    records: 0,
+                };
+                (head, Devices::new(), Profiles::new())
+            };
+            while self.take_records(nothing(), &Profiles::new()).await.is_err() {
+                sleep(RETRY_AFTER).await;
+            }
             return std::future::pending().await;
         }
         let (mut head, mut waiting) = (None::<Head>, Profiles::new());
