@@ -128,3 +128,23 @@ fn cache_with_a_stalled_disk_serves_a_large_download() -> anyhow::Result<()> {
         machines.await_served(2, "image", &image)
     })
 }
+
+#[test]
+fn cache_serves_no_fallback_for_a_template_that_includes_a_file_outside_its_prefixes() -> anyhow::Result<()> {
+    let rule = json!({"pattern": "^(?<mac>[0-9]{12})$", "to": ["boot/menu", "boot/default"], "template": {}});
+    let setup = Setup::tftp().members(1).cache().options(json!({"names": [rule]}));
+    setup.on_machines(|machines| {
+        machines.put(1, "hosts/525400000001", b"own")?;
+        machines.put(1, "boot/menu", b"{% include 'hosts/' ~ mac %}")?;
+        machines.put(1, "boot/default", b"default")?;
+        machines.await_served(2, "525400000002", b"default")?;
+        machines.edit(2, |file| file["prefixes"] = json!(["boot/"]))?;
+        machines.kill(1);
+        machines.start_configured(2)?;
+        machines.await_log(2, "removed=1")?;
+        machines.start_configured(2)?;
+        machines.await_served(2, "525400000002", b"default")?;
+        ensure!(machines.serves(2, "525400000001", b"default").is_err());
+        Ok(())
+    })
+}

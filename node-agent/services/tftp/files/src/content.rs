@@ -167,6 +167,10 @@ impl ContentStore {
         .await
     }
 
+    pub(crate) fn dir(&self) -> &Path {
+        &self.inner.dir
+    }
+
     /// Creates a writer for content whose hash is not known yet.
     ///
     /// # Errors

@@ -9,11 +9,10 @@ use futures::future::BoxFuture;
 use replication::{AskError, Feature, Leadership, ProposeError, ReplyStream};
 use serde::{Deserialize, Serialize};
 use tftp_inventory::{Change, Confirmation, Edited, Identity, Refusal};
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::cache::uncached::Uncached;
 use super::forward::{DeclineKind, Declined};
-use super::list::List;
 use super::peer::{ContentResponse, Request, encode_request, next_response};
 use super::{FilesOf, Group};
 use crate::state::{Actor, Command, Outcome, TftpState};
@@ -57,8 +56,7 @@ pub enum BootError {
 pub(super) struct Upstream {
     /// Sends a request to the group.
     pub(super) ask: Arc<AskUpstream>,
-    /// The group's files, also those that the cache does not hold.
-    pub(super) list: watch::Receiver<Arc<List>>,
+    pub(super) uncached: Arc<Uncached>,
 }
 
 type AskUpstream = dyn Fn(Bytes) -> BoxFuture<'static, Result<ReplyStream, AskError>> + Send + Sync;

@@ -16,6 +16,7 @@ mod changes;
 mod neighbours;
 mod plan;
 mod rate_limit;
+pub(super) mod uncached;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -44,6 +45,7 @@ use changes::PendingChanges;
 use neighbours::{NeighbourWait, Neighbours};
 use plan::{Plan, plan};
 use rate_limit::RateLimiter;
+use uncached::Uncached;
 
 /// A placeholder digest that does not match an empty bucket of the file list. Sending it makes the upstream member
 /// answer a long poll immediately.
@@ -141,6 +143,7 @@ struct Inner<G: Group, L> {
     rate_limiter: RateLimiter,
     /// The upstream group's files. Those outside the prefixes are listed too, so that no fallback is served in their place.
     list: watch::Sender<Arc<List>>,
+    uncached: Arc<Uncached>,
     /// The polls of that list.
     feed: Feed,
     cache: Mutex<CacheState>,
@@ -202,13 +205,13 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         (own, near): (String, Vec<(String, L)>),
         options: FileCacheOptions,
     ) -> Self {
-        let (upstream, list) = (link.clone(), watch::Sender::default());
+        let (upstream, uncached) = (link.clone(), Arc::new(Uncached::open(files.inner.store.dir())));
         *files.inner.upstream.lock() = Some(Upstream {
             ask: Arc::new(move |request| {
                 let link = upstream.clone();
                 Box::pin(async move { link.ask(0, request, None).await })
             }),
-            list: list.subscribe(),
+            uncached: uncached.clone(),
         });
         let inner = Inner {
             files,
@@ -216,7 +219,8 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             near: Neighbours::new(own, near),
             rate_limiter: RateLimiter::new(options.rate_max),
             options,
-            list,
+            list: watch::Sender::default(),
+            uncached,
             feed: Feed::new("the file list"),
             cache: Mutex::default(),
             missed: Notify::new(),
@@ -466,6 +470,11 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         loop {
             let (known, own) = (list.borrow_and_update().clone(), self.own_list());
             changes.record(&known, Instant::now());
+            let names = known
+                .keys()
+                .filter(|path| !own.contains_key(*path) || !self.covers(path));
+            let is_whole = self.inner.cache.lock().has_list;
+            self.inner.uncached.note(names.cloned().collect(), is_whole).await;
             let mut plan = self.plan(&known, &own);
             let deferred = changes.defer(&mut plan, &own, self.inner.options.bytes_max, Instant::now());
             let _pins: Vec<_> = deferred
@@ -726,11 +735,11 @@ async fn next(replies: &mut ReplyStream) -> Result<Bytes, DownloadError> {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// Whether this is an edge cache whose group has the file, as far as the cache has heard since its start.
+    /// Whether this is an edge cache that lacks a file of its group with this name. Ask it only for a file that is missing.
     #[must_use]
     pub fn is_upstream(&self, path: &FilePath) -> bool {
         let upstream = self.inner.upstream.lock();
-        upstream.iter().any(|own| own.list.borrow().contains_key(path))
+        upstream.iter().any(|own| own.uncached.contains(path))
     }
 
     /// Commits `files`, whose content must be on the local disk, and removes `remove`. Valid only in a single-member

@@ -126,6 +126,9 @@ impl<'a> Inputs<'a> {
             Some(known) => known.clone(),
             None => match self.files.open(path).await {
                 Ok(file) => Some(Arc::new(file)),
+                Err(GetError::NotFound(_)) if self.files.is_upstream(path) => {
+                    return Err("this edge cache lacks a file that the template needs".to_owned());
+                }
                 Err(GetError::NotFound(_)) => None,
                 Err(error @ GetError::Fetch(_)) => return Err(format!("{path}: {}", error_chain(&error))),
             },

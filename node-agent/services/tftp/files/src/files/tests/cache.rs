@@ -281,6 +281,8 @@ async fn cache_holds_what_it_is_asked_to() {
     assert_eq!((cache.progress().left_out, cache.not_ready()), (1, None));
     assert!(cache.absent(&path("boot/b")).unwrap().contains("does not fit"));
     assert_eq!(cache.absent(&path("other")), None);
+    // A restarted cache knows the same without its link.
+    let _restarted = Cache::new(edge.files[&1].clone(), link, alone(), all());
     let is_upstream = |name| edge.files[&1].is_upstream(&path(name));
     assert!(is_upstream("other") && !is_upstream("none"));
 }
