@@ -521,3 +521,19 @@ fn edge_cache_that_no_longer_copies_devices_forgets_their_orders() -> anyhow::Re
         })
     })
 }
+
+#[test]
+fn broken_version_of_a_group_file_that_a_profile_includes_is_refused() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        machines.put(1, "common/disks.inc", b"{{ name }}")?;
+        let template = machines.write_file(1, "answers.j2", "{% include 'common/disks.inc' %}")?;
+        machines.cli(&format!(
+            "boot /var/lib/quorate/linux --profile other --attach {template}"
+        ))?;
+        eventually("the broken file is refused", DEADLINE, || {
+            machines.put(1, "common/disks.inc", b"{{ name }}")?;
+            ensure!(machines.put(1, "common/disks.inc", b"{% if %}").is_err());
+            Ok(())
+        })
+    })
+}

@@ -1,5 +1,7 @@
 //! Renders and checks the templates of boot profiles. A fault of one shows in its device's stage, and raises no alarm.
 
+use std::collections::BTreeMap;
+
 use base::error_chain;
 use bytes::Bytes;
 use tftp_boot::ProfileName;
@@ -67,6 +69,51 @@ impl Naming {
             }
         }
         Ok(())
+    }
+
+    /// Counts the group's files that the templates of profiles include by name as templates, so that their changes are
+    /// reviewed. `known` keeps those names for each stored template.
+    pub(super) async fn learn_includes_of_profiles(
+        &self,
+        files: &Files,
+        known: &mut BTreeMap<String, Vec<FilePath>>,
+    ) {
+        let unread = files.local(|state| {
+            let mut unread = Vec::new();
+            let mut before = std::mem::take(known);
+            for (name, profile, _) in state.inventory().profiles() {
+                for path in profile
+                    .sources()
+                    .map(|stored| format!("{}{stored}", name.directory()))
+                {
+                    match before.remove_entry(&path) {
+                        Some(entry) => known.extend([entry]),
+                        None => unread.push((path, Vec::from_iter(profile.files.keys().cloned()))),
+                    }
+                }
+            }
+            unread
+        });
+        for (path, attached) in unread {
+            let Ok(stored) = FilePath::try_new(&path) else {
+                continue;
+            };
+            if let Ok(text) = source(files, &stored).await {
+                let is_attached = |name: &str| {
+                    attached
+                        .iter()
+                        .any(|own| own.trim_end_matches(".j2") == name.trim_end_matches(".j2"))
+                };
+                let names = included_names(&text)
+                    .into_iter()
+                    .filter(|name| !is_attached(name));
+                known.insert(
+                    path,
+                    names.filter_map(|name| FilePath::try_new(name).ok()).collect(),
+                );
+            }
+        }
+        *self.templates.faults.of_profiles.lock() = known.values().flatten().cloned().collect();
     }
 
     /// What is wrong with the template `path` whatever its variables are; `None` also if it cannot be checked now.

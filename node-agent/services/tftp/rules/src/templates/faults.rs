@@ -24,6 +24,8 @@ pub(super) struct Faults {
     recent: Mutex<BTreeMap<FilePath, Fault>>,
     /// Files that were rendered or included.
     learned: Mutex<BTreeSet<FilePath>>,
+    /// Files that the present profiles include.
+    pub(super) of_profiles: Mutex<BTreeSet<FilePath>>,
     /// How the names start and end under which templates include files.
     includes: Mutex<BTreeSet<(String, String)>>,
     /// Notified when a fault is reported.
@@ -109,6 +111,10 @@ impl Faults {
     pub(super) fn learned(&self, state: &TftpState) -> Vec<FilePath> {
         let mut learned = self.learned.lock();
         learned.retain(|path| state.lookup(path).is_some());
-        learned.iter().cloned().collect()
+        let of_profiles = self.of_profiles.lock();
+        let included = of_profiles
+            .difference(&learned)
+            .filter(|path| state.lookup(path).is_some());
+        learned.iter().chain(included).cloned().collect()
     }
 }

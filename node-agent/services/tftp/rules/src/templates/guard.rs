@@ -43,10 +43,19 @@ impl Naming {
         }));
         if !self.names.has_templates() {
             replica.health().well(HEALTH_KEY);
-            return std::future::pending().await;
+            let has_templates = |state: &TftpState| {
+                let mut profiles = state.inventory().profiles();
+                profiles.any(|(_, profile, _)| profile.templates().next().is_some())
+            };
+            files.await_local(has_templates).await;
         }
         let (mut applied, mut findings) = (replica.applied(), Findings::new());
+        let (mut of_profiles, mut seen) = (BTreeMap::new(), None);
         loop {
+            let versions = replica.local(|state| (state.inventory().changed(), state.files_changed()));
+            if seen.replace(versions) != Some(versions) {
+                self.learn_includes_of_profiles(files, &mut of_profiles).await;
+            }
             findings = self.check_stored(files, replica, findings).await;
             let mut faults = BTreeSet::from_iter(replica.local(|state| self.templates.faults.lasting(state)));
             for (path, (_, finding)) in &findings {
