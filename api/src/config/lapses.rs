@@ -212,6 +212,12 @@ mod tests {
             ),
             (NAMES, json!([rewrite, password]), json!([password]), None),
             (
+                NAMES,
+                json!([rewrite, {"pattern": "t", "template": {}}]),
+                json!([rewrite]),
+                Some(NAMES),
+            ),
+            (
                 UPLOADS,
                 uploads.clone(),
                 json!([{"prefix": "b/"}]),

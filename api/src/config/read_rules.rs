@@ -54,10 +54,15 @@ impl ReadRules {
         })
     }
 
-    /// Whether an item of `names` or `uploads` keeps some client from some file.
+    /// Whether an item of `names` or `uploads` keeps some client from some file, or from a template's source.
     #[must_use]
     pub fn restricts(rule: &Value) -> bool {
-        rule["refuse"] == true || rule["writeOnly"] == true || !rule["users"].is_null() || confines(rule)
+        let hides_source = !rule["template"].is_null() && rule["to"].is_null();
+        hides_source
+            || rule["refuse"] == true
+            || rule["writeOnly"] == true
+            || !rule["users"].is_null()
+            || confines(rule)
     }
 
     /// The flags and the pattern of each line of the stored map file that aborts a request, or rewrites all names.
