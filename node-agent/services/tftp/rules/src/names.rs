@@ -227,7 +227,12 @@ impl Names {
     /// Whether any rule denies, rewrites or renders, so that a client may not get the file that it requests verbatim.
     pub(crate) fn restrict(&self) -> bool {
         let mut rules = self.rules.iter();
-        rules.any(|rule| rule.action != Action::Keep || rule.terms.tables.is_some())
+        rules.any(|rule| rule.action != Action::Keep || rule.terms.tables.is_some()) || self.refuse()
+    }
+
+    /// Whether any rule denies, or asks for a password.
+    pub(crate) fn refuse(&self) -> bool {
+        self.rules.iter().any(|rule| rule.action == Action::Refuse)
             || self.users.iter().any(|users| !users.is_empty())
     }
 }

@@ -23,6 +23,8 @@ type Withholds = dyn Fn(&FilePath, bool) -> bool + Send + Sync;
 pub struct Sharing {
     /// Whether this process has access rules.
     pub has_rules: bool,
+    /// Whether they deny some request outright.
+    pub refuses: bool,
     /// Selects the files that edge caches do not get.
     pub withholds: Box<Withholds>,
 }
@@ -50,7 +52,15 @@ impl<G: Group> FilesOf<G> {
     /// Appends the configuration's stamp to the `head` of a response. Call it after reading the data, so that the stamp is
     /// not older.
     pub(super) fn stamped(&self, head: Vec<u8>) -> Vec<u8> {
-        postcard::to_extend(&self.inner.group.config_stamp(), head)
+        // A cache of cdc92fe8 has no stamp for files' rules that only rewrite, and would wait for it forever.
+        let is_understood = self.supports(replication::Feature::BootSafeguards)
+            || self
+                .inner
+                .sharing
+                .borrow()
+                .as_ref()
+                .is_none_or(|sharing| sharing.refuses);
+        postcard::to_extend(&self.inner.group.config_stamp().filter(|_| is_understood), head)
             .expect("serializing into a Vec cannot fail")
     }
 
