@@ -22,6 +22,9 @@ pub struct ReadRules {
     pub prefix: String,
     /// The options of [`ReadRules::OPTIONS`], with the content of the map file.
     pub config: GroupConfig,
+    /// If not empty, the set ends by itself once the former files of these sources are gone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sources: Vec<String>,
 }
 
 impl ReadRules {
@@ -51,6 +54,7 @@ impl ReadRules {
         can_refuse.then(|| Self {
             prefix: String::new(),
             config: own,
+            sources: Vec::new(),
         })
     }
 
@@ -93,9 +97,11 @@ impl ReadRules {
     pub fn retain_distinct(sets: &mut Vec<Self>, present: &GroupConfig) {
         let mut seen = Vec::from_iter(Self::of(present));
         sets.retain(|set| {
-            let is_new = !seen
-                .iter()
-                .any(|other| other.config == set.config && set.prefix.starts_with(&other.prefix));
+            let is_new = !seen.iter().any(|other| {
+                other.config == set.config
+                    && (other.sources.is_empty() || other.sources == set.sources)
+                    && set.prefix.starts_with(&other.prefix)
+            });
             seen.push(set.clone());
             is_new
         });

@@ -161,6 +161,7 @@ impl LiveConfig {
             let expected = if_version.filter(|version| *version > 0 || !next.writers.are_all_files());
             let options = |version: &Version| live.or_own_files(version).unwrap_or_default().0;
             let (before, outcome) = (options(&next), prepare(&live, &mut next)?);
+            live.keep_rules_of_sources(&before, &mut next)?;
             let is_new = stored.as_ref() != Some(&next);
             // A rollback's alarm shows its version's comment, so a later version must not inherit the mark.
             if stored.is_some_and(|stored| stored.rollback == next.rollback)
@@ -220,7 +221,7 @@ impl LiveConfig {
         let config = self.validated(config, &current, edit.writer == Writer::File)?;
         let changed = config.changes(&current);
         edited.effects = effects(&current, &config, &|source| {
-            self.0.files_of.get().map(|count| count(source))
+            self.0.files_of.get().map(|count| count(source, None))
         });
         if self.is_unreadable() {
             ensure!(edit.writer == Writer::Apply, UNREADABLE);

@@ -1,5 +1,7 @@
 //! A boot server's former rules: those that protected its restored files. The group serves a file only if they allow it
 //! too, until an administrator drops them. They are no option, so no writer's change removes them by accident.
+//!
+//! A source's files leave later than its configuration, so their rules stay too, until those files are gone.
 
 use anyhow::ensure;
 use operator_api::ServiceKind;
@@ -9,8 +11,9 @@ use replication::Feature;
 
 use crate::change::ChangeError;
 use crate::effective::Part;
-use crate::live::LiveConfig;
+use crate::live::{CHECK_INTERVAL, LiveConfig, State};
 use crate::version::Version;
+use crate::writers::SOURCES;
 
 /// Maximum number of sets that a change may leave. Each request passes all of them.
 const SETS_MAX: usize = 16;
@@ -65,9 +68,81 @@ impl LiveConfig {
         Ok(())
     }
 
+    /// Keeps the rules of `before` for the files of each source that `next` drops or moves to another prefix.
+    pub(super) fn keep_rules_of_sources(
+        &self,
+        before: &GroupConfig,
+        next: &mut Version,
+    ) -> anyhow::Result<()> {
+        let Some(after) = next.config.clone() else {
+            return Ok(());
+        };
+        let names = before.items(SOURCES).filter_map(|source| source["name"].as_str());
+        let moved = Vec::from_iter(names.filter(|name| {
+            prefix_of(before, name) != prefix_of(&after, name) && self.has_stray_files(name, &after)
+        }));
+        let Some(mut set) =
+            ReadRules::of(before).filter(|_| !moved.is_empty() && self.node().supports(Feature::FormerRules))
+        else {
+            return Ok(());
+        };
+        if let [only] = moved[..] {
+            prefix_of(before, only)
+                .unwrap_or_default()
+                .clone_into(&mut set.prefix);
+        }
+        set.sources = moved.into_iter().map(str::to_owned).collect();
+        self.keep_rules(next, vec![set])
+    }
+
+    /// Whether the group has files from `source` that `config` does not give it.
+    fn has_stray_files(&self, source: &str, config: &GroupConfig) -> bool {
+        let count = self.0.files_of.get();
+        count.is_some_and(|count| count(source, prefix_of(config, source)) > 0)
+    }
+
+    /// While this member leads, drops the sets whose sources have no former file left. Never returns.
+    pub(super) async fn end_rules_of_sources(&self) {
+        let mut state = self.0.state.subscribe();
+        let is_over = |live: &Self, config: &Option<GroupConfig>, set: &ReadRules| {
+            let has_files = |source: &String| {
+                config
+                    .as_ref()
+                    .is_none_or(|config| live.has_stray_files(source, config))
+            };
+            !set.sources.is_empty() && !set.sources.iter().any(has_files)
+        };
+        let has_sets = |state: &State| {
+            state
+                .version
+                .former_rules
+                .iter()
+                .any(|set| !set.sources.is_empty())
+        };
+        while state.wait_for(has_sets).await.is_ok() {
+            base::next_tick(CHECK_INTERVAL).await;
+            let version = self.in_force().1;
+            if version
+                .former_rules
+                .iter()
+                .any(|set| is_over(self, &version.config, set))
+            {
+                let ended = self.amend(
+                    "the former files of a source are gone".to_owned(),
+                    move |live, next| {
+                        next.former_rules.retain(|set| !is_over(live, &next.config, set));
+                        Ok(())
+                    },
+                );
+                // It fails on a follower.
+                ended.await.ok();
+            }
+        }
+    }
+
     /// Raises an alarm while `version` has former rules, because they refuse clients whom the configuration admits.
     pub(super) fn report_former_rules(&self, version: &Version) {
-        match version.former_rules.is_empty() || self.0.part != Part::Member {
+        match version.former_rules.iter().all(|set| !set.sources.is_empty()) || self.0.part != Part::Member {
             true => self.node().health().well(HEALTH_PART),
             false => self.node().health().trouble(
                 HEALTH_PART,
@@ -76,4 +151,10 @@ impl LiveConfig {
             ),
         }
     }
+}
+
+/// The prefix of a source's files; `None` if `config` has no such source.
+fn prefix_of<'a>(config: &'a GroupConfig, name: &str) -> Option<&'a str> {
+    let source = config.items(SOURCES).find(|source| source["name"] == name)?;
+    Some(source["prefix"].as_str().unwrap_or_default().trim_matches('/'))
 }

@@ -30,11 +30,11 @@ use super::writers::SOURCES;
 /// Puts a configuration into force in the service. On an error, nothing has changed.
 pub type Reconfigure = Arc<dyn Fn(&Effective) -> anyhow::Result<()> + Send + Sync>;
 
-/// Counts the files of the source with this name.
-type CountFiles = Box<dyn Fn(&str) -> usize + Send + Sync>;
+/// Counts the files of the source with this name, except those with this prefix.
+type CountFiles = Box<dyn Fn(&str, Option<&str>) -> usize + Send + Sync>;
 
 /// How often the member's own files are read for comparison, and a configuration that failed is tried again.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const HEALTH_PART: &str = "configuration";
 const IGNORED_HEALTH_PART: &str = "own configuration file";
@@ -89,7 +89,7 @@ pub(super) struct State {
     status: ConfigStatus,
     pub(super) no_rules: Option<NoRules>,
     /// The version in force.
-    version: Arc<Version>,
+    pub(super) version: Arc<Version>,
     pub(super) own_files: Arc<OwnFiles>,
     /// See [`Setup::written`].
     pub(super) written: Arc<Value>,
@@ -167,8 +167,8 @@ impl LiveConfig {
         live
     }
 
-    /// Sets how the effects of a change count the files of a source. Only the first call has an effect.
-    pub fn count_files_with(&self, count: impl Fn(&str) -> usize + Send + Sync + 'static) {
+    /// Sets how the files of a source are counted, except those with a prefix. Only the first call has an effect.
+    pub fn count_files_with(&self, count: impl Fn(&str, Option<&str>) -> usize + Send + Sync + 'static) {
         self.0.files_of.get_or_init(|| Box::new(count));
     }
 
@@ -257,6 +257,10 @@ impl LiveConfig {
 
     /// Puts every change into force with `reconfigure`. Never returns.
     pub async fn follow(self, reconfigure: Reconfigure) {
+        tokio::join!(self.apply_changes(reconfigure), self.end_rules_of_sources());
+    }
+
+    async fn apply_changes(&self, reconfigure: Reconfigure) {
         let (mut history, mut own) = (self.0.node.config(), self.0.own.subscribe());
         let (mut is_due, mut seen) = (true, None);
         loop {

@@ -128,8 +128,12 @@ fn keep_boot_records(
 async fn start_counting(setup: &Setup) -> anyhow::Result<(Node, Replica<TftpState>, LiveConfig)> {
     let (node, replica, live) = start_node::<Tftp>(setup).await?;
     let counted = replica.clone();
-    live.count_files_with(move |name| {
-        counted.local(|state| state.sourced().filter(|(.., source)| *source == name).count())
+    live.count_files_with(move |name, except| {
+        counted.local(|state| {
+            let own = state.sourced().filter(|(.., source)| *source == name);
+            own.filter(|(path, ..)| except.is_none_or(|prefix| !path.as_str().starts_with(prefix)))
+                .count()
+        })
     });
     Ok((node, replica, live))
 }

@@ -189,3 +189,26 @@ fn rollback_of_a_tried_revocation_leaves_it_alone_once_the_files_have_it() -> an
         await_token("old", 401)
     })
 }
+
+#[test]
+fn files_of_a_moved_source_keep_their_rule_until_they_are_gone() -> anyhow::Result<()> {
+    let source = |prefix: &str| {
+        let source = json!({"type": "directory", "name": "keys", "directory": format!("/var/lib/quorate/{prefix}"), "prefix": prefix});
+        let rule = json!({"pattern": format!("^{prefix}/"), "refuse": true});
+        with_http().options(json!({"sources": [source], "names": [rule]}))
+    };
+    with_http().members(1).virtual_ip().on_machines(|machines| {
+        for directory in ["keys", "vault"] {
+            fs::create_dir(machines.disk(1).join(directory))?;
+        }
+        machines.write_file(1, "keys/k", "secret")?;
+        apply(machines, source("keys"))?;
+        machines.await_cli("files ls", 0, "keys/k")?;
+        apply(machines, source("vault"))?;
+        responds(curl("http://10.0.0.100/keys/k"), 403)?;
+        machines.cli("files rm keys/k")?;
+        eventually("the rule ends", DEADLINE, || {
+            responds(curl("http://10.0.0.100/keys/k"), 404)
+        })
+    })
+}
