@@ -490,3 +490,22 @@ fn plain_login_that_began_before_the_tls_rule_is_sent_to_tls() {
     let refusal = ann.wait_until_in().unwrap_err().to_string();
     assert!(refusal.contains("ISTA 262"), "{refusal}");
 }
+
+#[test]
+fn users_file_that_is_tried_and_rolled_back_revives_no_removed_account() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file_of = |nick: &str| {
+        let file = dir.path().join(nick);
+        fs::write(&file, json!([{"nick": nick, "password": "secret", "class": "registered"}, {"nick": format!("{nick}2"), "password": "secret", "class": "registered"}]).to_string()).unwrap();
+        file
+    };
+    let group = start(json!({"usersFile": file_of("bob")}));
+    group.await_cli("adc account ls", 0, "bob2")?;
+    group.cli("adc account rm bob")?;
+    let tried = json!({"service": {"kind": "adc", "usersFile": file_of("ann")}});
+    group.cli_with_file("config apply --try 8s", &tried)?;
+    group.await_cli("adc account ls", 0, "ann2")?;
+    let accounts = group.await_cli("adc account ls", 0, "bob2")?;
+    ensure!(accounts.matches("bob").count() == 1, "{accounts}");
+    Ok(())
+}

@@ -117,6 +117,14 @@ impl LiveConfig {
         options
     }
 
+    /// Whether `option` may be rolled back, in the version in force or in the one that is being put into force.
+    pub fn is_tried(&self, option: &str) -> bool {
+        let newest = self.node().config().borrow().version();
+        let versions = [&*self.in_force().1, &self.version(newest).unwrap_or_default()]
+            .map(|version| self.tried_options(version));
+        versions.concat().iter().any(|tried| tried == option)
+    }
+
     /// Notes whether clients are locked out now. A change that is made then is not blamed for it.
     pub fn note_outage(&self, has_outage: bool) {
         self.0.state.send_modify(|state| state.has_outage = has_outage);

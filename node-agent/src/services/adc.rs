@@ -46,8 +46,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     };
     let (settings, users) = (watch::Sender::new(Arc::new(first)), watch::Sender::new(users));
     let (may_open, is_allowed) = oneshot::channel();
-    let follow_users =
-        admin::follow_users_file(hub.subscribe(), replica.health(), users.subscribe(), may_open);
+    let follow_users = admin::follow_users_file(hub.subscribe(), config.clone(), users.subscribe(), may_open);
     let resealing = passwords::keep_resealing(hub.borrow().clone(), config.keys().clone(), replica.health());
     let stranded = passwords::report_stranded(hub.borrow().clone(), replica.health());
     let follow_users = async { tokio::join!(follow_users, resealing, stranded).0 };

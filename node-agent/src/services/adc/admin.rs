@@ -16,7 +16,6 @@ use operator_api::admin::hub::{
     HubImportReport, HubImported, HubLogin, HubMute, HubOrder, HubRename, HubUser,
 };
 use operator_api::admin::tokens::TokenScope;
-use replication::Health;
 use serde::Deserialize;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -393,11 +392,11 @@ pub(super) struct UsersFile {
 /// accounts exist, because a hub that opened earlier could give an owner's nick to a guest.
 pub(super) async fn follow_users_file(
     hub: watch::Receiver<HubAdmin>,
-    health: Health,
+    config: member_config::LiveConfig,
     mut file: watch::Receiver<Option<TextInput>>,
     may_open: oneshot::Sender<()>,
 ) -> std::convert::Infallible {
-    let mut may_open = Some(may_open);
+    let (mut may_open, health) = (Some(may_open), config.node().health());
     let mut open = move || {
         // Fails when the service has ended.
         may_open.take().map(|may_open| may_open.send(()).ok());
@@ -437,7 +436,7 @@ pub(super) async fn follow_users_file(
                     read_at = Some(Instant::now());
                 }
                 Ok(users) => {
-                    if let Ok(alarm) = register(&hub, users).await {
+                    if let Ok(alarm) = register(&hub, users, config.is_tried("service.usersFile")).await {
                         match alarm {
                             None => health.well(USERS_FILE),
                             Some(alarm) => health.trouble(USERS_FILE, alarm),
@@ -453,8 +452,11 @@ pub(super) async fn follow_users_file(
 }
 
 /// Applies the file to the hub's accounts, and returns the alarm, if any.
-async fn register(hub: &HubAdmin, file: UsersFile) -> Result<Option<String>, HubAdminError> {
-    let refused = hub.follow_file(BY_FILE, &file.users).await?;
+async fn register(hub: &HubAdmin, file: UsersFile, is_tried: bool) -> Result<Option<String>, HubAdminError> {
+    let refused = match is_tried {
+        true => hub.try_file(BY_FILE, &file.users).await?,
+        false => hub.follow_file(BY_FILE, &file.users).await?,
+    };
     let mut problems = Vec::from_iter(file.flaw);
     if !refused.is_empty() {
         problems.push(format!("not registered: {}", refused.join("; ")));

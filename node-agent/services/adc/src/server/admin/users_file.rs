@@ -22,7 +22,29 @@ impl HubAdmin {
     /// # Errors
     /// When this member does not lead, or the outcome is unknown.
     pub async fn follow_file(&self, by: &str, users: &[Registration]) -> Result<Vec<String>, HubAdminError> {
-        let removals = self.removals(users);
+        self.follow_file_but(by, users, &|_| false).await
+    }
+
+    /// Like [`Self::follow_file`] for a file that may be rolled back. It leaves the accounts alone that a command has changed
+    /// or removed, because the former file could not bring that back.
+    ///
+    /// # Errors
+    /// As for [`Self::follow_file`].
+    pub async fn try_file(&self, by: &str, users: &[Registration]) -> Result<Vec<String>, HubAdminError> {
+        let is_overridden =
+            |nick: &str| self.read(|state| state.overridden(&folded(nick, &self.limits)).is_some());
+        self.follow_file_but(by, users, &is_overridden).await
+    }
+
+    async fn follow_file_but(
+        &self,
+        by: &str,
+        users: &[Registration],
+        is_spared: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<Vec<String>, HubAdminError> {
+        let (mut removals, mut users) = (self.removals(users), self.unambiguous(users));
+        removals.retain(|removal| !matches!(removal, FileChange::Remove(nick) if is_spared(nick)));
+        users.retain(|user| !is_spared(&user.nick));
         for removal in &removals {
             // The file's own order spares an account that an owner has registered again, as to reset its password.
             if let FileChange::Remove(nick) = removal
@@ -33,7 +55,7 @@ impl HubAdmin {
                     .await?;
             }
         }
-        self.apply_file(by, removals, self.unambiguous(users)).await
+        self.apply_file(by, removals, users).await
     }
 
     /// Leaves out the nicks that have several entries, unless they have no account: guests could take those, so the last
