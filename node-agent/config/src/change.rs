@@ -238,7 +238,11 @@ impl LiveConfig {
                 ));
             }
         }
-        if !edit.dry_run && !changed.is_empty() {
+        // Applying what is on trial must not pass for keeping it.
+        let repeats_trial = edit.writer == Writer::Apply
+            && edit.try_seconds.is_none()
+            && matches!(next.rollback, Rollback::UnlessConfirmed { .. });
+        if !edit.dry_run && (repeats_trial || !changed.is_empty()) {
             self.check_addresses(&config, &current)?;
             next.rollback = self.rollback_after(next.rollback, &changed, edit)?;
         }

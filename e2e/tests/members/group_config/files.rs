@@ -157,6 +157,8 @@ fn edit_of_a_tried_option_is_committed_and_outlasts_the_rollback() -> anyhow::Re
             Ok(())
         };
         try_for("1h", names("tried"))?;
+        let (code, said) = apply_input(machines, json!({"service": names("tried")}))?;
+        ensure!(code == 1 && said.contains("config confirm"), "{said}");
         deploy(machines, &rule("first"))?;
         machines.await_cli("config show", 0, "first")?;
         machines.cli("config confirm")?;
@@ -197,18 +199,22 @@ fn files_of_a_moved_source_keep_their_rule_until_they_are_gone() -> anyhow::Resu
         let rule = json!({"pattern": format!("^{prefix}/"), "refuse": true});
         with_http().options(json!({"sources": [source], "names": [rule]}))
     };
-    with_http().members(1).virtual_ip().on_machines(|machines| {
-        for directory in ["keys", "vault"] {
-            fs::create_dir(machines.disk(1).join(directory))?;
-        }
-        machines.write_file(1, "keys/k", "secret")?;
-        apply(machines, source("keys"))?;
-        machines.await_cli("files ls", 0, "keys/k")?;
-        apply(machines, source("vault"))?;
-        responds(curl("http://10.0.0.100/keys/k"), 403)?;
-        machines.cli("files rm keys/k")?;
-        eventually("the rule ends", DEADLINE, || {
-            responds(curl("http://10.0.0.100/keys/k"), 404)
+    with_http()
+        .members(1)
+        .spares(2)
+        .virtual_ip()
+        .on_machines(|machines| {
+            for directory in ["keys", "vault"] {
+                fs::create_dir(machines.disk(1).join(directory))?;
+            }
+            machines.write_file(1, "keys/k", "secret")?;
+            apply(machines, source("keys"))?;
+            machines.await_cli("files ls", 0, "keys/k")?;
+            apply(machines, source("vault"))?;
+            responds(curl("http://10.0.0.100/keys/k"), 403)?;
+            machines.cli("files rm keys/k")?;
+            eventually("the rule ends", DEADLINE, || {
+                responds(curl("http://10.0.0.100/keys/k"), 404)
+            })
         })
-    })
 }
