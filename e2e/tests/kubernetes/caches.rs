@@ -66,6 +66,15 @@ fn cache_serves_when_all_members_are_gone() -> anyhow::Result<()> {
             space.await_gone(kind, name, DEADLINE)?;
         }
 
+        let cache = offices.uid("offices-cache-harbour-0")?;
+        let typo = r#"{"spec": {"image": "docker.io/quorate/agent:typo", "imagePullPolicy": "Never"}}"#;
+        space.kubectl(&["patch", "tftpcluster", "offices", "--type=merge", "-p", typo])?;
+        eventually("a member has the typo", DEADLINE, || {
+            ensure!(space.kubectl(&["get", "pods"])?.contains("ErrImageNeverPull"));
+            Ok(())
+        })?;
+        ensure!(offices.uid("offices-cache-harbour-0")? == cache);
+
         without_members(space, "tftpcluster", "offices");
         fetch()
     })

@@ -188,7 +188,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         if let Some(wanted) = ClaimInputs::of_members(self.group, self.observed, &self.plan) {
             apply::claims::reconcile(client, self.group, wanted, memory).await?;
         }
-        self.caches(memory).await?;
+        self.caches(memory, would_start).await?;
         let has_settled =
             self.plan.progress == Progress::Complete && plan::caches::are_current(self.group, self.observed);
         let current = self.group.config_maps();
@@ -253,8 +253,9 @@ impl<K: Group> GroupReconciler<'_, K> {
     }
 
     /// Applies the objects of the edge caches, and deletes those of sites that were removed from the resource.
-    async fn caches(&self, memory: &mut ResourceState) -> Result<(), Apply> {
+    async fn caches(&self, memory: &mut ResourceState, would_start: bool) -> Result<(), Apply> {
         let client = &self.context.shared.client;
+        let is_proven = would_start && plan::caches::is_template_proven(self.group, self.observed);
         for caches in &self.group.caches {
             let standing = self.observed.caches.get(&caches.names.stateful_set());
             let pods = if self.plan.is_hibernation() {
@@ -262,7 +263,8 @@ impl<K: Group> GroupReconciler<'_, K> {
             } else {
                 caches.replicas
             };
-            let inputs = self.inputs(pods, standing.map(|set| &set.stateful_set));
+            let mut inputs = self.inputs(pods, standing.map(|set| &set.stateful_set));
+            inputs.skips_stateful_set |= !is_proven && pods > 0 && standing.is_some_and(|set| set.ready > 0);
             apply::children(client, caches, &build::caches(caches, &inputs), memory).await?;
             if let Some(wanted) = ClaimInputs::of_caches(caches, self.observed, pods) {
                 apply::claims::reconcile(client, caches, wanted, memory).await?;

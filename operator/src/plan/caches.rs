@@ -20,6 +20,15 @@ pub(crate) fn are_current(group: &Validated, observed: &Observed) -> bool {
     })
 }
 
+/// Whether a member runs the current pod template. A running site gets its own only then, because a typo would otherwise take
+/// down all sites at once.
+pub(crate) fn is_template_proven(group: &Validated, observed: &Observed) -> bool {
+    let set = observed.stateful_set.as_ref().filter(|set| set.is_current(group));
+    let revision = set.and_then(|set| set.update_revision.as_ref());
+    let mut pods = observed.pods.values();
+    pods.any(|pod| Some(&pod.revision) == revision && pod.ready_seconds.is_some())
+}
+
 /// Why the latest change has not reached all edge caches; `None` if it has.
 ///
 /// Caches must have been ready once for each generation of the spec. After that, an unready cache does not count,
