@@ -209,3 +209,17 @@ fn store_opens_only_by_the_annotation_also_after_its_resource_was_deleted() -> a
         await_store("", 200)
     })
 }
+
+#[test]
+fn user_of_a_new_store_is_ready_although_a_cache_cannot_start() -> anyhow::Result<()> {
+    ClusterTest::shared("users-early").run(|space, _operator| {
+        let site = json!({"name": "far", "scheduling": {"nodeSelector": {"site": "none"}}});
+        let store = json!({"replicas": 1, "drainSeconds": 0, "tokens": {}, "caches": [site]});
+        space.apply(&e2e::kubernetes::manifest("KvCluster", "store", &store))?;
+        let user = json!({"cluster": {"name": "store"}, "grants": [{"prefix": "a/", "access": "Read"}]});
+        space.apply(&e2e::kubernetes::manifest("KvUser", "shop", &user))?;
+        space
+            .await_status("kvuser", "shop", ("Ready", "True"), DEADLINE)
+            .map(drop)
+    })
+}

@@ -3,7 +3,7 @@
 //! The pod template names a ConfigMap. While only options change that members can adopt while they run, the template keeps
 //! its ConfigMap, and the operator commits the options to the log, where they override the file.
 
-use super::{Observed, Plan, Progress, StatefulSet};
+use super::{Observed, Plan, StatefulSet, UPGRADE_FAILED, UPGRADING};
 use crate::validate::{Validated, hash};
 
 /// Makes each set of pods keep its ConfigMap if no restart is needed. `restart_hash` covers everything about a set whose
@@ -49,9 +49,10 @@ pub(crate) fn must_send(group: &Validated, observed: &Observed, plan: &Plan) -> 
     let is_kept = group.config_hash != hash(&group.config_text);
     // A leader that cannot decrypt the stored version has none in force, and is not ready until it gets a new one.
     let may_lack_rules = !leader.ready && leader.alarm.is_some();
-    // New pods get the configuration from their file, unless the log has one that overrides it.
-    is_supported(observed)
-        && (status.version > 0 || is_kept || may_lack_rules || plan.progress == Progress::Complete)
+    // New pods get the configuration from their file, unless the log has one that overrides it. A store's users are only in
+    // the log, so no missing pod may hold them up.
+    let replaces_pods = matches!(plan.progress.pending(), Some((UPGRADING | UPGRADE_FAILED, _)));
+    is_supported(observed) && (status.version > 0 || is_kept || may_lack_rules || !replaces_pods)
 }
 
 /// Whether some member responds, and all that do can read a configuration in the log.
