@@ -1,6 +1,7 @@
 //! What a changed spec loses by absence, in the resource's own terms. A change that would open access in this way is held
 //! until the resource states it. Pure.
 
+use operator_api::MemberConfig;
 use operator_api::config::Lapse;
 use operator_api::config::group::GroupConfig;
 use serde_json::Value;
@@ -67,6 +68,10 @@ impl Lost {
     /// What is lost from one spec to the next. Each comes with its validated form.
     pub(crate) fn between(before: (&Value, &Validated), after: (&Value, &Validated)) -> Vec<Self> {
         let [current, next] = [before.1, after.1].map(|group| GroupConfig::of_whole_file(&group.agent));
+        Self::of((before.0, &current), (after.0, &next))
+    }
+
+    fn of(before: (&Value, &GroupConfig), after: (&Value, &GroupConfig)) -> Vec<Self> {
         let own = OF_RESOURCE.into_iter().filter_map(|(field, effect, opens)| {
             let (former, mut lapse) = (at(before.0, field)?, Lapse::new(field, effect, opens));
             // A typed spec omits an empty list, unless that means something else than none.
@@ -76,7 +81,7 @@ impl Lost {
             Some(Self(lapse))
         });
         // `clientTls` is among the resource's own fields.
-        let lapses = Lapse::between(&current, &next).into_iter();
+        let lapses = Lapse::between(before.1, after.1).into_iter();
         lapses
             .filter(|lapse| lapse.field != "service.tls")
             .map(Self::from)
@@ -84,14 +89,17 @@ impl Lost {
             .collect()
     }
 
-    /// Those of a deleted resource's [`restrictions`] that `group` lacks.
-    pub(crate) fn since<'a>(former: impl Iterator<Item = &'a String>, group: &Validated) -> Vec<Self> {
-        let (own, effect) = (
-            restrictions(group),
-            "opens the data that a deleted resource has left on its volumes",
+    /// What `group` has lost since a deleted resource, which has left these [`restrictions`] on a volume.
+    pub(crate) fn since(former: &str, group: &Validated) -> Vec<Self> {
+        let read = |text| serde_json::from_str::<(Value, GroupConfig)>(text).unwrap_or_default();
+        let (before, spec) = (
+            read(former),
+            read(group.restrictions.as_deref().unwrap_or_default()).0,
         );
-        let lost = former.filter(|field| !own.contains(field));
-        lost.map(|field| Self(Lapse::new(field, effect, true))).collect()
+        Self::of(
+            (&before.0, &before.1),
+            (&spec, &GroupConfig::of_whole_file(&group.agent)),
+        )
     }
 
     /// Says what happens.
@@ -105,10 +113,12 @@ impl Lost {
         let mut meant = stored["metadata"]["annotations"][ANNOTATION]
             .as_str()
             .unwrap_or_default()
-            .split(',');
+            .split(',')
+            .map(str::trim);
         let Self(lapse) = self;
         let (section, _) = lapse.field.split_once('.').unwrap_or_default();
-        let is_stated = meant.any(|field| field.trim() == lapse.field)
+        // An open store has no grants to limit.
+        let is_stated = meant.any(|field| field == lapse.field || field == "tokens" && section == field)
             || lapse.is_stated_in(&stored["spec"])
             || stored["spec"][section]["enabled"] == false;
         (lapse.opens && !is_stated).then(|| {
@@ -121,11 +131,23 @@ impl Lost {
     }
 }
 
-/// The fields of a group's resource whose absence would open its data.
-pub(crate) fn restrictions(group: &Validated) -> Vec<String> {
-    let lapses = Lapse::between(&GroupConfig::of_whole_file(&group.agent), &GroupConfig::default());
-    let opening = lapses.into_iter().filter(|lapse| lapse.opens);
-    opening.map(|lapse| Lost::from(lapse).0.field).collect()
+/// The parts of a `spec`, and of its members' options, whose absence would open access, as JSON; `None` if it has none.
+pub(crate) fn restrictions(spec: &Value, agent: &MemberConfig) -> Option<String> {
+    let (mut fields, mut options) = (Value::Null, GroupConfig::of_whole_file(agent));
+    for (field, ..) in OF_RESOURCE.into_iter().filter(|(.., opens)| *opens) {
+        if let Some(value) = at(spec, field) {
+            *field
+                .split('.')
+                .fold(&mut fields, |section, name| &mut section[name]) = value.clone();
+        }
+    }
+    let mut lapses = Lapse::between(&options, &GroupConfig::default());
+    lapses.retain(|lapse| lapse.opens);
+    // The prefixes of sources decide which rules cover their files.
+    let is_kept =
+        |option: &str| option == "service.sources" || lapses.iter().any(|lapse| lapse.field == option);
+    options.options.retain(|option, _| is_kept(option));
+    (!fields.is_null() || !lapses.is_empty()).then(|| serde_json::json!([fields, options]).to_string())
 }
 
 /// Whether a list has an item that is a former one with a part left out, as a selector without its labels is.

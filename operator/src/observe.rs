@@ -118,13 +118,8 @@ pub(crate) async fn old_volumes(client: Client, group: &Validated) -> Result<Vec
             && labels.get("app.kubernetes.io/name").map(String::as_str) == Some("quorate")
             && let Some(service) = labels.get("app.kubernetes.io/component")
         {
-            let closed_by = found.annotations().get(crate::names::CLOSED_ANNOTATION);
             old.push(OldVolume {
-                closed_by: closed_by
-                    .iter()
-                    .flat_map(|fields| fields.split(','))
-                    .map(str::to_owned)
-                    .collect(),
+                closed_by: found.annotations().get(crate::names::CLOSED_ANNOTATION).cloned(),
                 claim,
                 service: service.clone(),
             });

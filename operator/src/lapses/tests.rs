@@ -151,6 +151,11 @@ impl kinds::Visitor for Resources {
                 let is_held = lost
                     .iter()
                     .any(|lost| lost.why_held(&json!({"spec": spec})).is_some());
+                let since = Lost::since(before.1.restrictions.as_deref().unwrap_or_default(), &after.1);
+                let is_refused = since
+                    .iter()
+                    .any(|lost| lost.why_held(&json!({"spec": spec})).is_some());
+                assert_eq!(is_refused, is_held, "recreated with spec{what}");
                 let what = format!("{}: spec{what}", document["metadata"]["name"]);
                 self.held += check(
                     &what,

@@ -8,7 +8,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use operator_api::membership::Initialization;
 
 use super::{Observed, Plan};
-use crate::lapses::restrictions;
 use crate::names::{CLOSED_ANNOTATION, GROUP_ANNOTATION};
 use crate::validate::{ClaimMetadata, Storage, Validated};
 
@@ -96,7 +95,7 @@ impl ClaimInputs {
             pods,
             is_kept: set.storage.is_kept(),
             metadata: set.claim_metadata.clone(),
-            closed_by: Some(restrictions(set).join(",")).filter(|fields| !fields.is_empty()),
+            closed_by: set.restrictions.clone(),
             pod_marks,
             membership,
         })

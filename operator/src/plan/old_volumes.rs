@@ -15,8 +15,8 @@ pub(crate) struct OldVolume {
     pub claim: String,
     /// The service that the claim was created for.
     pub service: String,
-    /// The fields of the deleted resource that restricted access.
-    pub closed_by: Vec<String>,
+    /// The [restrictions](crate::lapses::restrictions) of the deleted resource.
+    pub closed_by: Option<String>,
 }
 
 /// Why the group cannot start with these volumes, and what to do; `None` if it can.
@@ -83,7 +83,7 @@ mod tests {
             ..Settings::default()
         };
         let old = ["data-chat-0", "data-chat-1"].map(|claim| OldVolume {
-            closed_by: Vec::new(),
+            closed_by: None,
             claim: claim.to_owned(),
             service: service.to_owned(),
         });

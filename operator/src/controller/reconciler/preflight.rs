@@ -82,7 +82,8 @@ async fn opening<K: Group>(
     group: &Validated,
     old: &[OldVolume],
 ) -> Result<Option<String>, Apply> {
-    let lost = Lost::since(old.iter().flat_map(|volume| &volume.closed_by), group);
+    let former = old.iter().flat_map(|volume| &volume.closed_by);
+    let lost = Vec::from_iter(former.flat_map(|former| Lost::since(former, group)));
     if lost.is_empty() {
         return Ok(None);
     }
