@@ -48,6 +48,8 @@ pub(crate) struct ResourceState {
     pub secret: Option<(String, Initialization)>,
     /// When they were last read.
     pub secret_read: Option<Instant>,
+    /// The generation and the pods' UIDs for which no volume claim was found deleted, and when.
+    pub claims_read: Since<(Option<i64>, Vec<String>)>,
     /// The object of the spec that the API server refuses.
     pub refusal: Option<Refusal>,
     /// The record of the last valid spec.

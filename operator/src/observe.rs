@@ -382,7 +382,7 @@ fn pod(found: &core::Pod, now: Timestamp) -> Pod {
         .and_then(|ready| ready.last_transition_time.as_ref())
         .or(found.metadata.creation_timestamp.as_ref());
     let addresses = status.pod_ips.iter().flatten().map(|address| address.ip.clone());
-    let mut volumes = found.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let volumes = found.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     Pod {
         name: found.metadata.name.clone().unwrap_or_default(),
         uid: found.metadata.uid.clone().unwrap_or_default(),
@@ -402,7 +402,11 @@ fn pod(found: &core::Pod, now: Timestamp) -> Pod {
             None => seconds_since(unready_since, now),
         },
         is_terminating: found.metadata.deletion_timestamp.is_some(),
-        has_certificates: volumes.any(|volume| volume.name == PEER_TLS_VOLUME),
+        has_certificates: volumes.clone().any(|volume| volume.name == PEER_TLS_VOLUME),
+        claims: volumes
+            .filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone()))
+            .collect(),
+        is_volume_deleted: false,
         trouble: container_trouble(&found.name_any(), &status).or_else(|| {
             condition("PodScheduled")
                 .filter(|scheduled| scheduled.status == "False")

@@ -52,6 +52,10 @@ pub(crate) struct Pod {
     pub has_certificates: bool,
     /// Why the pod cannot run; `None` if no problem is known.
     pub trouble: Option<String>,
+    /// The names of its volume claims.
+    pub claims: Vec<String>,
+    /// Whether one of them has been deleted. Kubernetes then removes the volume as soon as the pod stops.
+    pub is_volume_deleted: bool,
 }
 
 /// The observed state of one of the group's StatefulSets.
@@ -269,9 +273,25 @@ impl Plan {
 
 /// Decides the next action for a group, and reports its progress.
 pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
-    if let Some(plan) = hibernation::next(group, observed) {
-        return plan;
+    let doomed = observed.pods.values().filter(|pod| pod.is_volume_deleted);
+    let doomed = Vec::from_iter(doomed.map(|pod| pod.name.as_str())).join(", ");
+    if doomed.is_empty() {
+        return hibernation::next(group, observed).unwrap_or_else(|| plan_running(group, observed));
     }
+    let mut plan = plan_running(group, observed);
+    if !matches!(plan.action, Action::Membership(_)) {
+        plan.action = Action::Nothing;
+    }
+    let why = format!(
+        "volume claims of {doomed} are deleted, and their data goes when these pods stop, so the operator stops none: \
+         replace a deleted archive or source in the resource. For a member's own claim, take a backup, and then delete one pod \
+         at a time, each once the others are ready"
+    );
+    plan.progress = Progress::Halted("VolumesDeleted", why);
+    plan
+}
+
+fn plan_running(group: &Validated, observed: &Observed) -> Plan {
     let wanted = group.names.members(group.replicas);
     let step = if let Some(why) = why_too_early(group, observed) {
         Step::Wait { why: why.to_owned() }

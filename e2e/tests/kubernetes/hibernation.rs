@@ -154,3 +154,25 @@ fn pods_change_one_by_one(settings: &KvCluster<'_>) {
     settings.await_ready().unwrap();
     settings.await_settled().unwrap();
 }
+
+#[test]
+fn store_whose_claim_is_deleted_keeps_its_pod_and_says_why() -> anyhow::Result<()> {
+    ClusterTest::shared("deleted-claim").run(|space, _operator| {
+        let manifest =
+            e2e::kubernetes::manifest("KvCluster", "store", &json!({"replicas": 1, "drainSeconds": 0}));
+        let pod = KvCluster::apply(space, "store", &manifest)?.uid("store-0")?;
+        space.kubectl(&["delete", "persistentvolumeclaims", "--all", "--wait=false"])?;
+        space.kubectl(&[
+            "patch",
+            "kvcluster",
+            "store",
+            "--type=merge",
+            "-p",
+            r#"{"spec": {"hibernate": true}}"#,
+        ])?;
+        let stalled = space.await_status("kvcluster", "store", ("Stalled", "True"), DEADLINE)?;
+        assert_eq!(stalled["reason"], "VolumesDeleted");
+        assert_eq!(space.get("pod", "store-0")?["metadata"]["uid"], pod);
+        Ok(())
+    })
+}

@@ -86,6 +86,7 @@ pub(super) async fn reconcile<K: Group>(
     observed.has_old_volumes = has_old_volumes;
     shared.cluster.add_zones(&group, &mut observed);
     preflight::notice_refusal(context, memory, &group, &mut observed).await;
+    preflight::notice_deleted_claims(context, memory, &group, &mut observed).await;
     preflight::notice_missing_volumes(context, &group, &mut observed).await;
     let (group, plan, turn) = decide(
         context,

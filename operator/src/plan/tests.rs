@@ -92,6 +92,8 @@ impl World {
             is_terminating: false,
             has_certificates: false,
             trouble: None,
+            claims: Vec::new(),
+            is_volume_deleted: false,
         };
         self.observed.pods.insert(name(ordinal), pod);
         self.observed.answers.insert(
@@ -510,4 +512,12 @@ fn lost_majority_is_told_and_not_touched() {
     world.member(0).role = Role::Candidate;
     world.member(0).detail.as_mut().unwrap().serving = false;
     world.check("nothing, 3 pods, halted MembershipStuck");
+}
+
+#[test]
+fn group_with_a_deleted_claim_is_halted_and_does_not_hibernate() {
+    let mut world = World::new(3);
+    (world.service.hibernates, world.pod(1).is_volume_deleted) = (true, true);
+    let plan = plan(&world.service, &world.observed);
+    assert!(plan.pods == 3 && matches!(plan.progress, Progress::Halted("VolumesDeleted", _)));
 }

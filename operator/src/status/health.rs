@@ -29,6 +29,10 @@ pub(super) fn verdict(report: &Report<'_>) -> Verdict {
     {
         verdict.add(Reason::CacheOutdated.finding(why));
     }
+    for pod in report.observed.pods.values().filter(|pod| pod.is_volume_deleted) {
+        let problem = format!("a volume claim of {} is deleted, and goes with its pod", pod.name);
+        verdict.add(Reason::MemberAlarm.finding(problem));
+    }
     if report.lacks_balancer {
         let problem = "the load balancer has no address, so only clients in the cluster are served";
         verdict.add(Reason::NoLoadBalancer.finding(problem));

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use base::error_chain;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Api, Resource as _, ResourceExt as _};
 use operator_api::membership::Initialization;
 use tokio::time::Instant;
@@ -173,6 +174,54 @@ pub(super) async fn notice_missing_volumes(context: &Context, group: &Validated,
                         .iter()
                         .any(|words| warning.contains(words))
             });
+        }
+    }
+}
+
+/// Marks the running pods whose claims are deleted. No watch reports that, so the claims are read once a minute, and whenever
+/// the resource or its pods have changed.
+pub(super) async fn notice_deleted_claims(
+    context: &Context,
+    memory: &mut ResourceState,
+    group: &Validated,
+    observed: &mut Observed,
+) {
+    let pods = observed.pods.values().map(|pod| pod.uid.clone());
+    let seen = (group.generation, Vec::from_iter(pods));
+    let is_fresh = |(known, at): &(_, Instant)| *known == seen && at.elapsed() < SECRET_FRESH_FOR;
+    if memory.claims_read.as_ref().is_some_and(is_fresh) {
+        return;
+    }
+    memory.claims_read = Some((seen, Instant::now()));
+    let volumes = group
+        .mounts
+        .iter()
+        .map(|mount| &mount.volume)
+        .chain(&group.pod.volumes);
+    let named = Vec::from_iter(
+        volumes.filter_map(|volume| Some(&volume.persistent_volume_claim.as_ref()?.claim_name)),
+    );
+    let api = Api::<PersistentVolumeClaim>::namespaced(context.shared.client.clone(), &group.names.namespace);
+    for pod in observed
+        .pods
+        .values_mut()
+        .filter(|pod| !pod.is_terminating && pod.node.is_some())
+    {
+        let data = group
+            .names
+            .volume_claim(group.names.ordinal(&pod.name).unwrap_or_default());
+        // A claim that the resource no longer names is meant to go.
+        for name in pod
+            .claims
+            .iter()
+            .filter(|name| **name == data || named.contains(name))
+        {
+            let claim = api.get_metadata_opt(name).await;
+            pod.is_volume_deleted |=
+                matches!(&claim, Ok(Some(claim)) if claim.metadata.deletion_timestamp.is_some());
+            if pod.is_volume_deleted || claim.is_err() {
+                memory.claims_read = None;
+            }
         }
     }
 }
