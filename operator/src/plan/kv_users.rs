@@ -52,12 +52,10 @@ pub(crate) fn credentials(
     let mut next = match found {
         Some(found) if found.rotation == spec.rotation => found,
         // A revert keeps the passwords. It is recorded, so that the next raise rotates.
-        Some(found) if found.former_rotation == spec.rotation && spec.rotation < found.rotation => {
-            Credentials {
-                rotation: spec.rotation,
-                ..found
-            }
-        }
+        Some(found) if found.former_rotation == spec.rotation => Credentials {
+            rotation: spec.rotation,
+            ..found
+        },
         found => Credentials {
             password: fresh(),
             former_rotation: found.as_ref().map_or(spec.rotation, |found| found.rotation),
@@ -189,6 +187,8 @@ mod tests {
         );
         assert_ne!(step(Some(reverted), 1, 1059).password, rotated.password);
         assert_eq!(step(Some(rotated), 1, 1060).previous, None);
+        let dropped = step(Some(step(None, 3, 10)), 0, 20);
+        assert_eq!(step(Some(dropped.clone()), 3, 30).previous, dropped.previous);
     }
 
     #[test]
