@@ -153,8 +153,9 @@ impl LiveConfig {
     }
 }
 
-/// The prefix of a source's files; `None` if `config` has no such source.
+/// The prefix of a source's files, or the path of its only file; `None` if `config` has no such source.
 fn prefix_of<'a>(config: &'a GroupConfig, name: &str) -> Option<&'a str> {
     let source = config.items(SOURCES).find(|source| source["name"] == name)?;
-    Some(source["prefix"].as_str().unwrap_or_default().trim_matches('/'))
+    let place = source["prefix"].as_str().or(source["path"].as_str());
+    Some(place.unwrap_or_default().trim_matches('/'))
 }

@@ -130,8 +130,15 @@ async fn start_counting(setup: &Setup) -> anyhow::Result<(Node, Replica<TftpStat
     let counted = replica.clone();
     live.count_files_with(move |name, except| {
         counted.local(|state| {
+            // A name does not tell whether it is from before a move, until the source is imported at its new place.
+            let imported = state
+                .source_records()
+                .get(name)
+                .and_then(|record| record.imported.as_deref());
+            let except =
+                except.filter(|place| imported.is_some_and(|imported| tftp::sources::is_at(imported, place)));
             let own = state.sourced().filter(|(.., source)| *source == name);
-            own.filter(|(path, ..)| except.is_none_or(|prefix| !path.as_str().starts_with(prefix)))
+            own.filter(|(path, ..)| except.is_none_or(|place| !path.as_str().starts_with(place)))
                 .count()
         })
     });

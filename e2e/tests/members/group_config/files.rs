@@ -204,13 +204,13 @@ fn files_of_a_moved_source_keep_their_rule_until_they_are_gone() -> anyhow::Resu
         .spares(2)
         .virtual_ip()
         .on_machines(|machines| {
-            for directory in ["keys", "vault"] {
+            for directory in ["keys", "key"] {
                 fs::create_dir(machines.disk(1).join(directory))?;
             }
             machines.write_file(1, "keys/k", "secret")?;
             apply(machines, source("keys"))?;
             machines.await_cli("files ls", 0, "keys/k")?;
-            apply(machines, source("vault"))?;
+            apply(machines, source("key"))?;
             responds(curl("http://10.0.0.100/keys/k"), 403)?;
             machines.cli("files rm keys/k")?;
             eventually("the rule ends", DEADLINE, || {

@@ -40,7 +40,7 @@ use follow::{follow, leads};
 pub use http::{HttpFile, download};
 use orphans::Orphans;
 pub use orphans::{DecisionError, SourceControl};
-pub use source::Source;
+pub use source::{Source, is_at};
 use sync::SourceSync;
 
 /// The configured sources of a group.

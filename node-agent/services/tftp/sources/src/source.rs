@@ -23,6 +23,12 @@ pub struct Source {
     pub(super) definition: String,
 }
 
+/// Whether a source with this `definition` has its files at `place`: a prefix or a path, without outer slashes.
+#[must_use]
+pub fn is_at(definition: &str, place: &str) -> bool {
+    definition.trim_matches('/') == place || definition.split_once(' ').is_some_and(|(_, path)| path == place)
+}
+
 enum Kind {
     Directory(Box<Directory>),
     Http(Box<Download>),
