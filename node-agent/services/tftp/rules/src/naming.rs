@@ -116,9 +116,10 @@ impl Naming {
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> Resolution {
         let named = self.resolve_own(state, asked, login, declined, note);
+        let is_plain = matches!(&named, Resolution::File(_, terms) if terms.tables.is_none());
         match &named {
             Resolution::File(path, _) | Resolution::Missing(Some(path))
-                if !self.guards_allow(state, (asked, login), path, note) =>
+                if !self.guards_allow(state, (asked, login), (path, is_plain), note) =>
             {
                 Resolution::Refused
             }

@@ -48,12 +48,12 @@ impl Naming {
         guards.filter_map(|(prefix, rules)| path.as_str().starts_with(prefix).then_some(rules))
     }
 
-    /// Whether each further set of rules for `path` lets the request have that file.
+    /// Whether each further set of rules for `path` lets the request have that file, which `is_plain` unless it is rendered.
     pub(super) fn guards_allow(
         &self,
         state: &TftpState,
         (asked, login): (NameRequest<'_>, &Login),
-        path: &FilePath,
+        (path, is_plain): (&FilePath, bool),
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> bool {
         self.guards.iter().enumerate().all(|(index, (prefix, guard))| {
@@ -62,24 +62,30 @@ impl Naming {
                 .get(index)
                 .and_then(Option::as_ref)
                 .unwrap_or(login);
-            !path.as_str().starts_with(prefix) || guard.allows(state, (asked, login), path, note)
+            !path.as_str().starts_with(prefix) || guard.allows(state, (asked, login), (path, is_plain), note)
         })
     }
 
     /// Whether these rules let a request have the file `path`. They do if they lead the request to that file themselves,
     /// or refuse neither the request nor the file's own name. Rules that confine clients must lead that name, or an end of
-    /// it, to the file.
+    /// it, to the file. Rules that render the file refuse its source.
     fn allows(
         &self,
         state: &TftpState,
         (asked, login): (NameRequest<'_>, &Login),
-        path: &FilePath,
+        (path, is_plain): (&FilePath, bool),
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> bool {
         note(format_args!(
             "the former rules, or those of an edge cache's group, also apply"
         ));
-        let mut resolve = |name: &str| self.resolve_as(state, NameRequest { name, ..asked }, login, note);
+        let mut resolve =
+            |name: &str| match self.resolve_as(state, NameRequest { name, ..asked }, login, note) {
+                Resolution::File(own, terms) if is_plain && own == *path && terms.tables.is_some() => {
+                    Resolution::Refused
+                }
+                named => named,
+            };
         let leads_to = |named: &Resolution, name: &str| matches!(named, Resolution::File(own, _) | Resolution::Missing(Some(own)) if own.as_str() == name);
         match resolve(asked.name) {
             Resolution::Refused => return false,
@@ -141,6 +147,17 @@ mod tests {
             let names = ["keys/a", "KEYS/A", "open", "mine"].into_iter();
             let found = Vec::from_iter(names.filter(|name| resolved(&naming, &state, name).is_some()));
             assert_eq!(found.join(" "), served, "{own:?}, {guard:?}");
+        }
+    }
+
+    #[test]
+    fn source_of_a_template_is_refused_if_the_other_set_renders_it() {
+        let mut renders = rule("^t", Action::Keep);
+        renders.terms.tables = Some(Vec::new());
+        let state = state(&["t"]);
+        for (own, is_served) in [(&[][..], false), (&[&renders], true)] {
+            let naming = rules(own, false).with_guard("", rules(&[&renders], false));
+            assert_eq!(resolved(&naming, &state, "t").is_some(), is_served);
         }
     }
 }
