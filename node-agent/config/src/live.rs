@@ -94,6 +94,10 @@ pub(super) struct State {
     /// See [`Setup::written`].
     pub(super) written: Arc<Value>,
     pub(super) has_outage: bool,
+    /// A digest of the client certificates that this machine revokes.
+    pub(super) revocations: Option<u64>,
+    /// Since when most members revoke other ones.
+    pub(super) revocations_differ: Option<tokio::time::Instant>,
     /// Whether the member serves no client until its files, as they were at its start, are committed.
     awaits_edits: bool,
     /// Whether it has started without data.
@@ -167,7 +171,7 @@ impl LiveConfig {
         live
     }
 
-    /// Sets how the files of a source are counted, except those with a prefix. Only the first call has an effect.
+    /// Sets how the files of a source are counted, except those that it has imported at a prefix or path. Only the first call has an effect.
     pub fn count_files_with(&self, count: impl Fn(&str, Option<&str>) -> usize + Send + Sync + 'static) {
         self.0.files_of.get_or_init(|| Box::new(count));
     }
@@ -372,7 +376,10 @@ impl LiveConfig {
         let (wanted, stored) = self.wanted(newest)?;
         if self.0.part != Part::Witness && !stored.required.is_empty() {
             let own = crate::protections::of_machine(&self.own(), &stored.required);
-            if let Some(option) = stored.required.difference(&own).next() {
+            let mut lacking = stored.required.difference(&own);
+            if let Some(option) =
+                lacking.find(|option| crate::protections::REQUIRABLE.contains(&option.as_str()))
+            {
                 anyhow::bail!("most members have {option}, and this machine lacks it: add it, and restart");
             }
         }

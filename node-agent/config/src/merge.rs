@@ -59,7 +59,7 @@ pub struct OwnFiles {
     pub found: Comparison,
     /// The options that members compare while the group stores none.
     pub running: Option<Digests>,
-    /// Those of [`crate::protections::REQUIRABLE`] that the member has, and those that its group requires.
+    /// What the member requires of clients' certificates, and what its group does; see `protections.rs`.
     pub protections: Option<[BTreeSet<String>; 2]>,
     pub(super) config: GroupConfig,
     /// The version that was compared; 0 if none was.

@@ -16,7 +16,7 @@ use crate::effective::{Part, Reading, read_own_files};
 use crate::effects::restricts_access;
 use crate::live::LiveConfig;
 use crate::merge::{Digests, Edit, Facts, OwnFiles, PER_MACHINE, compare, shared_digests};
-use crate::protections::of_machine;
+use crate::protections::{CRL, of_machine, revoked};
 use crate::version::Version;
 
 const BASELINE_FILE: &str = "config-baseline.json";
@@ -101,7 +101,12 @@ impl LiveConfig {
                     tracing::warn!(%error, "cannot record the state of the configuration file");
                 }
                 (files.config, files.version) = (config, number);
-                files.protections = Some([of_machine(&own, &version.required), version.required.clone()]);
+                let mut protections = of_machine(&own, &version.required);
+                let revocations = self.0.state.borrow().revocations;
+                // A member that is starting has not loaded its lists yet, and has no vote.
+                let is_known = revocations.is_some() || !protections.contains(CRL);
+                protections.extend(revocations.map(revoked));
+                files.protections = is_known.then(|| [protections, version.required.clone()]);
             }
             None => files.running = self.running_digests(),
         }

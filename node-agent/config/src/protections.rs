@@ -4,6 +4,7 @@
 //! group also requires of every machine what most of its members have.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use base::StateFile;
@@ -12,13 +13,14 @@ use operator_api::MemberConfig;
 use operator_api::config::group::{GroupConfig, Scope};
 use operator_api::config::{Lapse, ServiceSettings};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::effective::{FILE_BYTES_MAX, read_own_files};
 use crate::effects::{CLIENT_CA, USERS};
 use crate::{ChangeError, LiveConfig};
 
 const FILE: &str = "protections.json";
-const CRL: &str = "service.clientCrlFile";
+pub(super) const CRL: &str = "service.clientCrlFile";
 
 /// Records the restrictions of `own`: a member's client CA and revocation lists, or all of an edge cache's. `written` is
 /// its file as the author wrote it. Blocks.
@@ -74,8 +76,11 @@ fn add_inline_lists(whole: &mut GroupConfig, own: &MemberConfig, if_unreadable: 
     }
 }
 
-/// The options that a group can require.
-pub const REQUIRABLE: [&str; 2] = [CLIENT_CA, CRL];
+/// For how long a machine may revoke other certificates than most members, while a new list reaches them.
+const LISTS_GRACE: Duration = Duration::from_secs(10);
+
+/// The options that a group can require. It also records the [`revoked`] certificates of most members.
+pub(super) const REQUIRABLE: [&str; 2] = [CLIENT_CA, CRL];
 
 /// Those of [`REQUIRABLE`] that `own` has. Blocks.
 pub(super) fn of_machine(own: &MemberConfig, required: &BTreeSet<String>) -> BTreeSet<String> {
@@ -85,7 +90,27 @@ pub(super) fn of_machine(own: &MemberConfig, required: &BTreeSet<String>) -> BTr
     REQUIRABLE.into_iter().filter(has).map(str::to_owned).collect()
 }
 
+/// Names a set of revoked certificates by its digest.
+pub(super) fn revoked(digest: u64) -> String {
+    format!("revoked {digest:016x}")
+}
+
 impl LiveConfig {
+    /// Takes the digest of the certificates that this machine revokes. Returns an alarm while most members revoke others.
+    pub fn compare_revocations(&self, digest: Option<u64>) -> Option<String> {
+        let mut since = None;
+        self.0.state.send_if_modified(|state| {
+            let required = &state.version.required;
+            let differs =
+                required.contains(CRL) && digest.is_some_and(|own| !required.contains(&revoked(own)));
+            since = differs.then(|| state.revocations_differ.unwrap_or_else(Instant::now));
+            (state.revocations, state.revocations_differ) = (digest, since);
+            false
+        });
+        let alarm = "this machine revokes other client certificates than most members: give all of them the same lists";
+        (since?.elapsed() >= LISTS_GRACE).then(|| alarm.to_owned())
+    }
+
     /// On the leader: makes the group require these options of every machine.
     pub async fn require(&self, options: BTreeSet<String>) -> Result<(), ChangeError> {
         let comment = "what most members require of clients' certificates".to_owned();

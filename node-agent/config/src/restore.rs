@@ -1,5 +1,6 @@
 //! How the configuration leaves a group, and what a restored group begins with.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use keys::{Keys, Label, Unreadable};
@@ -15,6 +16,7 @@ use tracing::warn;
 use crate::check::first_taken;
 use crate::effective::{Effective, Part, read_own_files};
 use crate::effects::{CLIENT_CA, closing_options, restricts_access};
+use crate::protections::{CRL, REQUIRABLE, of_machine};
 use crate::version::Version;
 
 /// The name of the only member of a test restore.
@@ -47,6 +49,7 @@ fn completed(mut label: Label, version: &Version) -> Label {
     label
         .required
         .extend(version.config.iter().flat_map(closing_options));
+    label.required.extend(version.required.get(CRL).cloned());
     label.rules = version.config.as_ref().and_then(ReadRules::of);
     label.former_rules.splice(..0, version.former_rules.clone());
     label
@@ -105,7 +108,10 @@ pub(super) fn restore(
     let stored = kept.as_ref().and_then(|kept| kept.config.clone());
     let needs_own_files = stored.is_none() && label != Label::default();
     let mut present = stored.unwrap_or_else(|| read_own_files(own).0);
-    present.copy(CLIENT_CA, &client_ca(own));
+    let of_machine = of_machine(own, &BTreeSet::new()).into_iter();
+    present
+        .options
+        .extend(of_machine.map(|option| (option, true.into())));
     expect_closed(&label, &present)?;
     expect_free_addresses(kept.as_ref(), own, holder)?;
     if kept.is_none() && history.newest().is_some() {
@@ -166,7 +172,7 @@ fn expect_closed(label: &Label, present: &GroupConfig) -> Result<(), String> {
             "the new group would lack {}, which protected the backup's data: add it to the resource, to the options of \
              `local`, or to the members' files{}",
             base::printable(option),
-            if option == CLIENT_CA { "" } else { " with --restore-without-config" }
+            if REQUIRABLE.contains(&option.as_str()) { "" } else { " with --restore-without-config" }
         ))
     })
 }

@@ -181,6 +181,14 @@ impl Certificate {
         self.server.read(|server| server.own.clone())
     }
 
+    /// A digest of the client certificates that the lists in force revoke; `None` without a list.
+    #[must_use]
+    pub fn revocations(&self) -> Option<u64> {
+        self.clients
+            .as_ref()?
+            .read(|verifier| verifier.has_lists().then_some(verifier.digest))
+    }
+
     /// Why the last reload failed, or which revocation list matches no CA.
     #[must_use]
     pub fn alarm(&self) -> Option<String> {

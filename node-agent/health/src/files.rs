@@ -44,6 +44,11 @@ impl Monitor {
         recent.notices = notices;
     }
 
+    /// The [`FilesReport::protections`] of the other members.
+    pub fn peer_protections(&self) -> Vec<BTreeSet<String>> {
+        self.of_peers(|report| report.files.protections.clone())
+    }
+
     pub(super) fn files_report(&self) -> FilesReport {
         let files = self.0.observed.config.compared();
         let found = &files.found;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use admin_client::{AdminClient, ClientError};
 use health::Monitor;
-use member_config::protections::REQUIRABLE;
 use member_config::{ChangeError, LiveConfig};
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
@@ -102,14 +101,16 @@ async fn require_protections(live: &LiveConfig, monitor: &Monitor) {
     let Some([own, required]) = &files.protections else {
         return;
     };
-    let is_wanted = |option: &&str| {
+    let is_wanted = |option: &&String| {
         let is_required = required.contains(*option);
         let differs = |protections: &BTreeSet<String>| protections.contains(*option) != is_required;
         let mut tally = monitor.tally(0, |_, other| other.protections.as_ref().is_some_and(differs));
         tally.agreeing -= usize::from(!differs(own));
         is_required != tally.is_majority(false)
     };
-    let wanted = BTreeSet::from_iter(REQUIRABLE.into_iter().filter(is_wanted).map(str::to_owned));
+    let others = monitor.peer_protections();
+    let known = own.iter().chain(required).chain(others.iter().flatten());
+    let wanted = BTreeSet::from_iter(known.filter(is_wanted).cloned());
     if wanted != *required
         && live.node().supports(Feature::RequiredProtections)
         && let Err(error @ ChangeError::Invalid(_)) = live.require(wanted).await

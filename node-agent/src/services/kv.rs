@@ -97,7 +97,8 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
 async fn check_access_files(config: LiveConfig, shown: StatusHandle) -> Infallible {
     loop {
         base::next_tick(TOKENS_CHECK_INTERVAL).await;
-        match shown.certificate_alarm() {
+        let differing = config.compare_revocations(shown.revocations());
+        match shown.certificate_alarm().or(differing) {
             Some(alarm) => config.node().health().trouble(TLS_FILES, alarm),
             None => config.node().health().well(TLS_FILES),
         }

@@ -218,3 +218,53 @@ fn backup_after_a_revert_of_the_disk_is_the_newest() -> anyhow::Result<()> {
         machines.await_served(1, "menu", b"current")
     })
 }
+
+#[test]
+fn revocation_list_that_one_machine_misses_raises_an_alarm_and_a_restore_needs_one() -> anyhow::Result<()> {
+    let tls = json!({"certFile": "/var/lib/quorate/crt", "keyFile": "/var/lib/quorate/key"});
+    let unlisted = || Setup::kv().options(json!({"tls": tls, "clientCaFile": tls["certFile"]}));
+    let listed = unlisted().options(json!({"clientCrlFile": "/var/lib/quorate/crl"}));
+    let (params, key) = (
+        rcgen::CertificateParams::new(["store".to_owned()])?,
+        rcgen::KeyPair::generate()?,
+    );
+    let (certificate, issuer) = (
+        params.self_signed(&key)?,
+        rcgen::Issuer::from_params(&params, &key),
+    );
+    // Each machine gets another issue of the list.
+    let revoke = |machines: &Machines, number: usize, serial: u64| {
+        let revoked = rcgen::RevokedCertParams {
+            serial_number: serial.into(),
+            revocation_time: rcgen::date_time_ymd(2026, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = rcgen::CertificateRevocationListParams {
+            this_update: rcgen::date_time_ymd(2026, 1, 1),
+            next_update: rcgen::date_time_ymd(2026, 2, 1),
+            crl_number: (number as u64).into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![revoked],
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        machines.write_file(number, "crl", list.signed_by(&issuer)?.pem()?)
+    };
+    listed.on_idle_machines(|machines| {
+        for number in ALL {
+            machines.write_file(number, "crt", certificate.pem())?;
+            machines.write_file(number, "key", key.serialize_pem())?;
+            revoke(machines, number, if number == 1 { 7 } else { 8 })?;
+            machines.start_configured(number)?;
+        }
+        machines.await_alarm(1, Some("revokes other client certificates"))?;
+        revoke(machines, 1, 8)?;
+        ALL.into_iter()
+            .try_for_each(|number| machines.await_alarm(number, None))?;
+        back_up(machines)?;
+        restore(machines, unlisted())?;
+        machines
+            .await_log(1, "would lack service.clientCrlFile")
+            .map(drop)
+    })
+}

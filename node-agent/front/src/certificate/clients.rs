@@ -17,6 +17,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, SignatureScheme,
 };
+use sha2::{Digest as _, Sha256};
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
 
 use super::algorithms::SUPPORTED;
@@ -30,6 +31,8 @@ pub(super) struct ClientVerifier {
     names: Vec<Name>,
     /// The issuer and the serial numbers of each list.
     revoked: Vec<(Name, BTreeSet<Vec<u8>>)>,
+    /// Equal for lists that revoke the same certificates, whenever they were issued.
+    pub(super) digest: u64,
 }
 
 impl ClientVerifier {
@@ -57,9 +60,11 @@ impl ClientVerifier {
             bare.find_map(x509::revocations)
         };
         let revoked: Option<_> = lists.iter().map(|list| read(list)).collect();
+        let revoked: Vec<_> = revoked.ok_or("a revocation list is invalid: it must be in PEM or DER")?;
         Ok(Self {
             subjects: trusted.subjects(),
-            revoked: revoked.ok_or("a revocation list is invalid: it must be in PEM or DER")?,
+            digest: digest(&revoked),
+            revoked,
             names,
             trusted,
         })
@@ -136,6 +141,20 @@ impl ClientVerifier {
         }
         Ok(())
     }
+}
+
+fn digest(revoked: &[(Name, BTreeSet<Vec<u8>>)]) -> u64 {
+    let pairs = revoked.iter().flat_map(|(issuer, serials)| {
+        let issuer = Sha256::digest(issuer.to_string());
+        serials.iter().map(move |serial| (issuer, serial))
+    });
+    let mut hash = Sha256::new();
+    for (issuer, serial) in BTreeSet::from_iter(pairs) {
+        hash.update(issuer);
+        hash.update(serial);
+    }
+    let bytes = hash.finalize();
+    u64::from_be_bytes(std::array::from_fn(|index| bytes[index]))
 }
 
 fn lists_in_pem(pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {

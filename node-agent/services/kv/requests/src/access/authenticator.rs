@@ -476,6 +476,10 @@ impl Authenticator {
         own.or_else(|| self.upstream.as_ref()?.tokens_alarm())
     }
 
+    pub(crate) fn revocations(&self) -> Option<u64> {
+        self.certificate.as_ref()?.revocations()
+    }
+
     pub(crate) fn certificate_alarm(&self) -> Option<String> {
         self.certificate.as_ref().and_then(Certificate::alarm)
     }
