@@ -37,7 +37,7 @@ emulated_boots=$(named boot::{a_machine,a_script,one_command} boot_networks::fir
 slow_e2e=$(named adc_bots::ncdc adc_public_hub::real_clients adc_real_clients:: eligibility::preferred garbage::idle kv_memory:: \
     membership_under_load:: pause::group tftp_http::download_resumes tftp_leader_loss:: tftp_planned_transfer:: \
     sound_quorum::{late,file_on} kv_caches::{large,cache_that_only} continuous_backup::writes_while \
-    tftp_upload::stock_clients_upload_and_replace)
+    group_config::stalls::former tftp_upload::stock_clients_upload_and_replace)
 # The gate has these although they are slow: a failover under firmware, TFTP clients and ADC clients.
 failovers=$(named firmware::ipxe_boots tftp_leader_loss::leader_killed_half_way \
     adc_real_clients::clients_continue_when_the_leader)

@@ -361,7 +361,8 @@ impl LiveConfig {
 
     /// Why this member cannot be ready, if it lacks the group's access rules.
     pub fn lacks(&self) -> Option<String> {
-        let no_rules = self.0.state.borrow().no_rules;
+        let lasting = self.0.node.rules().err().filter(|why| why.is_lasting());
+        let no_rules = self.0.state.borrow().no_rules.or(lasting);
         no_rules
             .filter(|_| self.0.part != Part::Witness)
             .map(|why| why.to_string())

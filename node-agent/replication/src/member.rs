@@ -156,6 +156,8 @@ pub(crate) struct Hooks {
     pub(crate) export_config: OnceLock<ExportConfig>,
     /// `None` in a program that gives its service fixed options, and uses no configuration in the log.
     pub(crate) rules: watch::Sender<Option<RulesState>>,
+    /// See [`crate::NoRules::Stuck`].
+    pub(crate) is_stuck: watch::Sender<bool>,
     /// Whether this is a new edge cache whose group may have a configuration.
     pub(crate) expects_config: watch::Sender<bool>,
     /// Whether this edge cache has received a version of the configuration that is not on its disk yet.

@@ -89,3 +89,24 @@ fn handover_between_stalled_disks_leaves_the_group_down() -> anyhow::Result<()> 
         })
     })
 }
+
+#[test]
+fn former_leader_with_a_stalled_disk_ends_its_streams_and_refuses_reads() -> anyhow::Result<()> {
+    on_three(Setup::kv(), |machines| {
+        machines.make_leader(1)?;
+        let url = |number: usize, route: &str| format!("http://10.0.0.{number}:2391/v1/{route}");
+        let watch = e2e::curl(url(1, "watch/")).args(["-iN"]).command();
+        let mut watch = Process::start("the watch", watch, machines.disk(1).join("watch"))?;
+        watch.await_output("200 OK")?;
+        let stall = machines.stall_disk(1)?;
+        eventually("the others go on", DEADLINE, || {
+            responds(curl(url(2, "kv/key")).put("new"), 200)
+        })?;
+        watch.wait(2 * DEADLINE)?;
+        let read = || curl(url(1, "kv/key?consistent=false"));
+        responds(read(), 503)?;
+        ensure!(read().args(["--http2-prior-knowledge"]).response().is_err());
+        drop(stall);
+        eventually("the member serves again", DEADLINE, || responds(read(), 200))
+    })
+}

@@ -125,8 +125,9 @@ impl PeerServer {
         running.detector.heard(Instant::now());
         let request = AppendEntriesRequest::try_from(request)?;
         self.expect_one_history(running, request.vote, log_ids(&request))?;
-        let promise = running.hear_leader(request.vote, pace.promise).await;
+        let _answering = running.freshness().answering();
         running.hear_committed(&request);
+        let promise = running.hear_leader(request.vote, pace.promise).await;
         let _reserved = running
             .space
             .reserve_entries(&request.entries)

@@ -289,10 +289,20 @@ impl<S: State> Replica<S> {
         self.member.await_rules().await
     }
 
-    /// Resolves when the rules turn [unusable](NoRules::Unusable) from now on. Open streams must end then.
+    /// Resolves when the rules are [lost for long](NoRules::is_lasting) from now on. Open streams must end then.
     pub async fn rules_lost(&self) {
-        let mut rules = self.member.hooks.rules.subscribe();
-        while rules.changed().await.is_ok() && *rules.borrow() != Some(Err(NoRules::Unusable)) {}
+        let hooks = &self.member.hooks;
+        let (mut rules, mut is_stuck) = (hooks.rules.subscribe(), hooks.is_stuck.subscribe());
+        loop {
+            // `hooks` has the senders, so only a change ends this wait.
+            tokio::select! {
+                _ = rules.changed() => {}
+                _ = is_stuck.changed() => {}
+            }
+            if self.rules().is_err_and(NoRules::is_lasting) {
+                return;
+            }
+        }
     }
 
     /// Whether this member is still receiving its first copy of the state, because it is new or has lost its disk. Its

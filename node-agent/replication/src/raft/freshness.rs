@@ -1,6 +1,7 @@
 //! Tracks whether a follower's state is up to date. Receiving heartbeats is not enough: the follower may be a new
 //! member that has no data yet, or have a full disk.
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -20,6 +21,8 @@ pub(crate) struct Freshness {
     /// Everything that was committed at this time is applied.
     complete_at: Option<Instant>,
     heard_at: Option<Instant>,
+    /// When each heartbeat arrived that is still being handled.
+    unanswered: Vec<Weak<Instant>>,
 }
 
 impl Freshness {
@@ -37,6 +40,15 @@ impl Freshness {
         }
     }
 
+    /// Records a heartbeat's arrival. Keep the result until the response: a vote that waits for a stalled disk blocks
+    /// that heartbeat, and hides the later ones.
+    pub(crate) fn answering(&mut self) -> Arc<Instant> {
+        let came = Arc::new(Instant::now());
+        self.unanswered.retain(|came| came.strong_count() > 0);
+        self.unanswered.push(Arc::downgrade(&came));
+        came
+    }
+
     /// Whether the follower has been up to date at any time since its start.
     pub(crate) const fn has_been_current(&self) -> bool {
         self.complete_at.is_some()
@@ -45,9 +57,11 @@ impl Freshness {
     /// Whether a quorum has long gone on without this follower, and still does.
     pub(crate) fn is_stuck(&self, slack: Duration) -> bool {
         let lag = self.awaited.zip(self.heard_at);
-        lag.is_some_and(|((_, came), heard)| {
-            heard - came >= STUCK_AFTER + slack && heard.elapsed() < LAG_MAX + slack
-        })
+        let mut unanswered = self.unanswered.iter().filter_map(Weak::upgrade);
+        unanswered.any(|came| came.elapsed() >= STUCK_AFTER + slack)
+            || lag.is_some_and(|((_, came), heard)| {
+                heard - came >= STUCK_AFTER + slack && heard.elapsed() < LAG_MAX + slack
+            })
     }
 
     pub(crate) fn is_current(&self, now: Instant, slack: Duration) -> bool {
@@ -100,5 +114,16 @@ mod tests {
             }
             assert_eq!(freshness.is_stuck(Duration::ZERO), is_stuck);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn follower_is_stuck_while_it_cannot_answer_a_heartbeat() {
+        let mut freshness = Freshness::default();
+        let answering = freshness.answering();
+        assert!(!freshness.is_stuck(Duration::ZERO));
+        tokio::time::advance(STUCK_AFTER).await;
+        assert!(freshness.is_stuck(Duration::ZERO));
+        drop(answering);
+        assert!(!freshness.is_stuck(Duration::ZERO));
     }
 }

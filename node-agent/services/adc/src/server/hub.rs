@@ -214,7 +214,7 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
             Some(news) = results.news.recv() => hub.learn(news),
             _ = tick.tick() => {
                 // Its users must move to a member that has the rules.
-                if replica.rules().err() == Some(replication::NoRules::Unusable) && !hub.clients.is_empty() {
+                if replica.rules().is_err_and(replication::NoRules::is_lasting) && !hub.clients.is_empty() {
                     hub.drain();
                 }
                 hub.tick();

@@ -62,6 +62,16 @@ pub(super) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     client: ClientConnection,
 ) {
+    // A gRPC client keeps using every endpoint that completes the handshake.
+    if client
+        .handles
+        .cluster
+        .replica()
+        .rules()
+        .is_err_and(replication::NoRules::is_lasting)
+    {
+        return;
+    }
     let until = client.signals.until.clone();
     let service = service_fn(move |request| {
         let (client, is_grpc) = (client.clone(), is_grpc(&request));
