@@ -537,3 +537,16 @@ fn broken_version_of_a_group_file_that_a_profile_includes_is_refused() -> anyhow
         })
     })
 }
+
+#[test]
+fn bulk_undelete_brings_back_no_script_of_a_device() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        for name in ["quorate-boot/devices/mac-525400000009", "other"] {
+            machines.put(1, name, b"#!ipxe")?;
+            machines.cli(&format!("files rm {name}"))?;
+        }
+        machines.cli_says("files undelete --since 1h", 0, "1 files undeleted")?;
+        ensure!(!machines.cli("files ls")?.contains("mac-525400000009"));
+        Ok(())
+    })
+}

@@ -127,6 +127,16 @@ async fn undelete(leader: &Leader, filter: &Filter) -> anyhow::Result<String> {
         let (current, _) = super::with_prefix(leader, filter.prefix.as_deref().unwrap_or_default()).await?;
         versions.retain(|old| current.binary_search_by(|file| file.path.cmp(&old.path)).is_err());
     }
+    if filter.name.is_none() && filter.id.is_none() {
+        // A device's own script wins over its later assignment, and could start an installation again.
+        for script in versions.extract_if(.., |old| old.path.starts_with(tftp::boot::DEVICES)) {
+            writeln!(
+                stderr(),
+                "left out, unless you name it: {}",
+                printable(&script.path)
+            )?;
+        }
+    }
     let versions = one_of_each(versions, filter.since.is_some());
     ensure!(!versions.is_empty(), "{NO_MATCH}");
     let mut lost = 0;
