@@ -228,7 +228,13 @@ fn a_shim_profile_needs_a_grub_for_networks_and_keeps_the_groups_own_configurati
         for _ in 0..2 {
             check(&loaders, 0, "GRUB will run the group's grub/grub.cfg instead")?;
         }
-        Ok(())
+        check(&format!("{loaders} --profile p"), 0, "stored")?;
+        check(
+            &format!("{loaders} --profile p --cmdline a=\\{{{{mac}}}}"),
+            1,
+            "could no longer boot",
+        )
+        .map(drop)
     })
 }
 

@@ -165,6 +165,10 @@ impl Adapter {
             .await
         {
             Err(BootFault::Faulty(why)) => Some(why),
+            Ok(cmdline) if profile.loader == tftp::boot::inventory::Loader::Shim => {
+                let words = tftp::boot::grub::words(&cmdline.to_string());
+                words.err().map(|unfit| unfit.to_string())
+            }
             _ => None,
         }
     }
