@@ -97,3 +97,45 @@ fn cache_keeps_the_rules_of_an_emptied_map_file() -> anyhow::Result<()> {
         Ok(())
     })
 }
+
+/// Runs a test after the group has replaced `old` and removed `key` in one change, whose large file a cache still fetches.
+fn during_a_slow_change(test: impl FnOnce(&mut Machines) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let refusing = json!({"names": [{"pattern": "^key", "from": ["10.9.0.0/16"], "refuse": true}]});
+    on_three(with_http().options(refusing), |machines| {
+        machines.put(1, "key", b"key")?;
+        machines.put(1, "old", b"old")?;
+        let start =
+            |machines: &mut Machines| start_cache(machines, with_http().fields(json!({"rate": "16Ki"})));
+        start(machines)?;
+        machines.await_served(CACHE, "key", b"key")?;
+        machines.await_served(CACHE, "old", b"old")?;
+        machines.kill(CACHE);
+        machines.put(1, "large", &random_bytes(8 * MIB))?;
+        machines.put(1, "old", b"new")?;
+        machines.put(1, "small", b"small")?;
+        machines.cli("files rm key")?;
+        start(machines)?;
+        machines.await_served(CACHE, "small", b"small")?;
+        machines.await_served(CACHE, "old", b"old")?;
+        test(machines)
+    })
+}
+
+#[test]
+fn cache_keeps_no_removed_file_under_new_rules() -> anyhow::Result<()> {
+    during_a_slow_change(|machines| {
+        apply(machines, with_http().options(json!({"names": []})))?;
+        eventually("the file is gone", DEADLINE, || {
+            responds(curl("http://10.0.0.4/key"), 404)
+        })
+    })
+}
+
+#[test]
+fn cache_keeps_no_outdated_file_for_an_installation() -> anyhow::Result<()> {
+    during_a_slow_change(|machines| {
+        let kernel = machines.write_file(1, "linux", "kernel")?;
+        machines.cli(&format!("boot {kernel} --device 52:54:00:00:00:01 --once"))?;
+        machines.await_served(CACHE, "old", b"new")
+    })
+}

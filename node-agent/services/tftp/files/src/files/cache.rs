@@ -467,9 +467,14 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         let mut running = FuturesUnordered::new();
         let mut under_way = BTreeSet::new();
         let mut changes = PendingChanges::new(Arc::new(self.own_list()));
+        let (files, mut sharing) = (&self.inner.files, self.inner.files.inner.sharing.subscribe());
         loop {
             let (known, own) = (list.borrow_and_update().clone(), self.own_list());
             changes.record(&known, Instant::now());
+            let is_ordered = files.local(changes::has_orders);
+            if is_ordered {
+                changes.end_wait();
+            }
             let names = known
                 .keys()
                 .filter(|path| !own.contains_key(*path) || !self.covers(path));
@@ -492,6 +497,9 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
                     under_way.remove(&content);
                 }
                 _ = list.changed() => {}
+                // The new rules may not protect the files that the group has removed.
+                _ = sharing.changed() => changes.end_wait(),
+                () = files.await_local(changes::has_orders), if !is_ordered && changes.are_waiting() => {}
                 () = self.inner.missed.notified() => {}
                 () = sleep(RECHECK_EVERY) => {}
             }

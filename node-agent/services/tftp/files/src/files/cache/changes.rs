@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tftp_inventory::PROFILES;
+use tftp_inventory::{Assignment, PROFILES};
 use tokio::time::Instant;
 
 use super::plan::Plan;
 use crate::files::list::List;
 use crate::path::FilePath;
-use crate::state::ContentHash;
+use crate::state::{ContentHash, TftpState};
 
 /// Maximum time that replacements and removals wait. Some content never arrives, such as a file that the group has lost.
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
@@ -65,6 +65,22 @@ impl PendingChanges {
         self.changes.push(change);
     }
 
+    pub(super) const fn are_waiting(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
+    /// Lets the changes so far take effect file by file.
+    pub(super) fn end_wait(&mut self) {
+        self.changes.clear();
+    }
+
+    /// Like [`Self::end_wait`], but a profile's files have versions, and wait until its record no longer needs them.
+    pub(super) fn end_wait_outside_profiles(&mut self) {
+        for change in &mut self.changes {
+            change.paths.retain(|path| path.as_str().starts_with(PROFILES));
+        }
+    }
+
     /// Takes the replacements and removals of incomplete changes out of `plan`. `own` has the cached files. If their old
     /// versions do not fit into `bytes_max` beside the new ones, nothing waits.
     ///
@@ -91,6 +107,12 @@ impl PendingChanges {
         let deferred = plan.enter.extract_if(.., |file| kept.contains(&file.path));
         deferred.map(|file| file.content).collect()
     }
+}
+
+/// Whether a one-time boot is pending. It cannot be undone, so no file that its templates may include stays outdated.
+pub(super) fn has_orders(state: &TftpState) -> bool {
+    let mut records = state.inventory().devices_after(None);
+    records.any(|(_, record)| !record.has_expired() && record.assignment.iter().any(Assignment::is_pending))
 }
 
 /// The directory of the profile that `path` belongs to, or else the path itself.
