@@ -110,7 +110,7 @@ fn during_a_slow_change(test: impl FnOnce(&mut Machines) -> anyhow::Result<()>) 
         machines.await_served(CACHE, "key", b"key")?;
         machines.await_served(CACHE, "old", b"old")?;
         machines.kill(CACHE);
-        machines.put(1, "large", &random_bytes(8 * MIB))?;
+        machines.put(1, "large", &random_bytes(1, 8 * MIB))?;
         machines.put(1, "old", b"new")?;
         machines.put(1, "small", b"small")?;
         machines.cli("files rm key")?;
@@ -137,5 +137,17 @@ fn cache_keeps_no_outdated_file_for_an_installation() -> anyhow::Result<()> {
         let kernel = machines.write_file(1, "linux", "kernel")?;
         machines.cli(&format!("boot {kernel} --device 52:54:00:00:00:01 --once"))?;
         machines.await_served(CACHE, "old", b"new")
+    })
+}
+
+#[test]
+fn cache_without_room_for_an_assigned_profile_degrades_its_group() -> anyhow::Result<()> {
+    on_three(with_http(), |machines| {
+        start_cache(machines, with_http().fields(json!({"budget": "1Mi"})))?;
+        let kernel = machines.write_file(1, "linux", random_bytes(1, 2 * MIB))?;
+        machines.cli(&format!(
+            "boot {kernel} --profile live --device 52:54:00:00:00:01"
+        ))?;
+        await_status(machines, 4, "the profile `live` does not fit")
     })
 }

@@ -261,14 +261,25 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         }
     }
 
-    /// For how long the file list or the missing content has not arrived, and why; `None` while both do.
+    /// For how long the file list or the missing content has not arrived, and why; `None` while both do. The files of an
+    /// assigned profile that do not fit never arrive.
     #[must_use]
     pub fn stall(&self) -> Option<(Duration, String)> {
         let cache = self.inner.cache.lock();
         let waited = cache.advanced_at.filter(|_| !cache.lacking.is_empty());
         let content = waited.and_then(|since| since.elapsed().checked_sub(RECHECK_EVERY));
         let content = content.map(|lasts| (lasts, "the content of files does not arrive".to_owned()));
-        self.inner.feed.outage().or(content)
+        let left_out = self
+            .inner
+            .files
+            .local(|state| plan::unfit_profile(state, &cache.left_out));
+        let left_out = left_out.map(|name| {
+            let why = format!(
+                "the profile `{name}` does not fit: raise the cache's budget, or narrow its prefixes"
+            );
+            (Duration::MAX, why)
+        });
+        self.inner.feed.outage().or(content).or(left_out)
     }
 
     fn note_progress(&self) {
@@ -473,7 +484,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             changes.record(&known, Instant::now());
             let is_ordered = files.local(changes::has_orders);
             if is_ordered {
-                changes.end_wait();
+                changes.end_wait_outside_profiles();
             }
             let names = known
                 .keys()
@@ -493,12 +504,13 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
                 }
             }
             tokio::select! {
+                biased;
+                // The new rules may not protect the files that the group has removed before.
+                _ = sharing.changed() => changes.end_wait(),
                 Some(content) = running.next(), if !running.is_empty() => {
                     under_way.remove(&content);
                 }
                 _ = list.changed() => {}
-                // The new rules may not protect the files that the group has removed.
-                _ = sharing.changed() => changes.end_wait(),
                 () = files.await_local(changes::has_orders), if !is_ordered && changes.are_waiting() => {}
                 () = self.inner.missed.notified() => {}
                 () = sleep(RECHECK_EVERY) => {}

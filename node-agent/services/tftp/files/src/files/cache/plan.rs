@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use tftp_inventory::PROFILES;
+
 use crate::files::list::List;
 use crate::path::FilePath;
+use crate::state::TftpState;
 use crate::state::{ContentHash, NewFile};
 
 /// The changes that bring the cache closer to the upstream file list.
@@ -81,6 +84,22 @@ pub(super) fn rank(path: &FilePath, prefixes: &[String]) -> Option<usize> {
         .iter()
         .position(|prefix| path.as_str().starts_with(prefix));
     found.or(prefixes.is_empty().then_some(0))
+}
+
+/// A profile that a device will boot, and that has a file among those `left_out`.
+pub(super) fn unfit_profile(state: &TftpState, left_out: &BTreeSet<FilePath>) -> Option<String> {
+    let names = left_out
+        .iter()
+        .filter_map(|path| path.as_str().strip_prefix(PROFILES)?.split_once('/'));
+    let is_booted = |name: &&str| {
+        let mut records = state.inventory().devices_after(None);
+        name.parse()
+            .is_ok_and(|name| records.any(|(_, record)| record.will_boot(&name)))
+    };
+    BTreeSet::from_iter(names.map(|(name, _)| name))
+        .into_iter()
+        .find(is_booted)
+        .map(str::to_owned)
 }
 
 #[cfg(test)]
