@@ -61,7 +61,9 @@ impl Backups {
             return Ok(None);
         };
         let mut taken: Vec<_> = taken.iter().map(Arc::as_ref).collect();
-        taken.retain(|backup| !plan::is_of_predecessor(group, backup));
+        taken.retain(|backup| {
+            !plan::is_of_predecessor(group, backup) && !plan::is_of_former_archive(group, backup)
+        });
         let now = Timestamp::now();
         let recorded = former.and_then(|former| former.last_backup_trial.as_ref());
         let last_trial = plan::last_trial(&taken, recorded);

@@ -49,6 +49,9 @@ pub(crate) const ANNOTATION_KEYS_ANNOTATION: &str = "quorate.dev/annotation-keys
 /// Scheduled backups also carry it, so that a failed backup is retried when the resource changes.
 pub(crate) const GENERATION_ANNOTATION: &str = "quorate.dev/generation";
 
+/// Annotation of a scheduled backup: a hash of the archive's fields in the resource.
+pub(crate) const ARCHIVE_ANNOTATION: &str = "quorate.dev/archive";
+
 /// Annotation of the StatefulSet: a hash of the configuration in its pod template. The operator reads this hash because
 /// it does not cache pod templates. The configuration can change even if the resource does not: after an operator
 /// upgrade, and while a group enables mTLS.

@@ -18,10 +18,10 @@ use super::add;
 use super::stateful_set::environment;
 use crate::kinds::archive;
 use crate::names::{
-    BACKUP_CONTAINER, CONFIG_ANNOTATION, GENERATION_ANNOTATION, SCHEDULED_LABEL, SECRET_MODE, TOKEN_DIR,
-    TRIAL_CONTAINER,
+    ARCHIVE_ANNOTATION, BACKUP_CONTAINER, CONFIG_ANNOTATION, GENERATION_ANNOTATION, SCHEDULED_LABEL,
+    SECRET_MODE, TOKEN_DIR, TRIAL_CONTAINER,
 };
-use crate::plan::backups::is_scheduled;
+use crate::plan::backups::{archive_hash, is_scheduled};
 use crate::validate::{Validated, hash, resources};
 
 /// Builds the `QuorateBackup` object for a scheduled backup. The object is deleted with the group's resource, but the
@@ -33,9 +33,10 @@ pub(crate) fn scheduled_backup(group: &Validated, spec: QuorateBackupSpec, now: 
         .labels_mut()
         .insert(SCHEDULED_LABEL.to_owned(), "true".to_owned());
     let generation = group.generation.unwrap_or_default().to_string();
-    backup
-        .annotations_mut()
-        .insert(GENERATION_ANNOTATION.to_owned(), generation);
+    backup.annotations_mut().extend([
+        (GENERATION_ANNOTATION.to_owned(), generation),
+        (ARCHIVE_ANNOTATION.to_owned(), archive_hash(group)),
+    ]);
     backup.owner_references_mut().push(OwnerReference {
         controller: None,
         block_owner_deletion: None,

@@ -7,8 +7,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use operator_api::admin::BackupDone;
 use operator_api::resources::{BackupOptions, BackupState, BackupStatus, BackupTrial, QuorateBackup};
 
-use crate::names::{GENERATION_ANNOTATION, SCHEDULED_LABEL};
-use crate::validate::{Schedule, Validated};
+use crate::names::{ARCHIVE_ANNOTATION, GENERATION_ANNOTATION, SCHEDULED_LABEL};
+use crate::validate::{Schedule, Validated, hash};
 
 /// The backup-related parts of a group's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -222,6 +222,21 @@ pub(crate) fn outdated<'a>(taken: &[&'a QuorateBackup], done: Option<&BackupDone
 /// Whether a backup finished before the resource was created. It then belongs to a deleted group of the same name.
 pub(crate) fn is_of_predecessor(group: &Validated, backup: &QuorateBackup) -> bool {
     state(backup).is_final() && completed(backup) < seconds(group.created.as_ref())
+}
+
+/// Identifies the archive to which the group's backups go.
+pub(crate) fn archive_hash(group: &Validated) -> String {
+    hash(&serde_json::json!(group.backup.as_ref().map(|spec| &spec.archive)).to_string())
+}
+
+/// Whether a finished backup was ordered for another archive, in which a restore no longer looks.
+pub(crate) fn is_of_former_archive(group: &Validated, backup: &QuorateBackup) -> bool {
+    let archive = backup
+        .metadata
+        .annotations
+        .as_ref()
+        .and_then(|all| all.get(ARCHIVE_ANNOTATION));
+    state(backup).is_final() && archive.is_some_and(|archive| *archive != archive_hash(group))
 }
 
 /// Whether this is the record of an earlier scheduled backup, which a tool such as Velero has restored without its owner

@@ -177,3 +177,15 @@ fn backups_of_a_deleted_resource_do_not_count_for_its_successor() {
     ));
     assert!(!is_of_predecessor(&group, &backup("a", NOON - 9, "Waiting", 0)));
 }
+
+#[test]
+fn backups_do_not_count_for_another_archive() {
+    let (mut group, mut done) = (group(None), backup("a", NOON, "Done", NOON));
+    assert!(!is_of_former_archive(&group, &done));
+    let annotations = done.metadata.annotations.get_or_insert_default();
+    annotations.insert(ARCHIVE_ANNOTATION.to_owned(), archive_hash(&group));
+    assert!(!is_of_former_archive(&group, &done));
+    let archive = &mut group.backup.as_mut().unwrap().archive;
+    archive.persistent_volume_claim.as_mut().unwrap().claim_name = "d".to_owned();
+    assert!(is_of_former_archive(&group, &done));
+}
