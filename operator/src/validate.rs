@@ -282,7 +282,7 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
         server_certificate: resource.server_certificate(),
         admits_only_users: resource.admits_only_users(),
         preferred_leader_zone: spec.preferred_leader_zone.clone(),
-        upgrade: spec.upgrade.clone(),
+        upgrade: upgrade(spec),
         ingress: network_policy::ingress(spec, settings)?,
         backup: spec.backup.clone(),
         backup_schedule: backup_schedule(spec)?,
@@ -443,6 +443,15 @@ fn pod_monitor(given: &PodMonitorSpec, usual: &PodMonitorSpec) -> PodMonitorSpec
         labels,
         interval_seconds: given.interval_seconds.or(usual.interval_seconds),
     }
+}
+
+/// A single ephemeral pod has the only copy of the data, so only the administrator may delete it.
+fn upgrade(spec: &CommonSpec) -> UpgradeSpec {
+    let mut upgrade = spec.upgrade.clone();
+    if spec.replicas == 1 && spec.storage.type_ == api::StorageType::Ephemeral {
+        upgrade.type_ = UpgradeType::OnDelete;
+    }
+    upgrade
 }
 
 fn storage(spec: &CommonSpec) -> Result<Storage, Invalid> {

@@ -493,6 +493,16 @@ fn with_on_delete_no_pod_is_replaced() {
 }
 
 #[test]
+fn only_pod_with_ephemeral_storage_is_not_replaced() {
+    let mut world = World::new(1);
+    world.service = service(
+        serde_json::json!({"replicas": 1, "storage": {"type": "Ephemeral", "whenDeleted": "Delete"}}),
+    );
+    world.upgrade(&[]);
+    world.check("nothing, 1 pods, moving UpgradePending");
+}
+
+#[test]
 fn membership_comes_before_an_upgrade() {
     let mut world = World::new(3);
     world.upgrade(&[]);

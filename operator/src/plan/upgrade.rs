@@ -4,10 +4,10 @@
 //! pod, and a rollback replaces only that pod.
 
 use operator_api::GroupMember;
-use operator_api::membership::Step;
+use operator_api::membership::{Initialization, Step};
 
 use super::{Action, Observed, Pod, Progress, UPGRADE_FAILED, UPGRADING};
-use crate::validate::{UpgradeType, Validated};
+use crate::validate::{Storage, UpgradeType, Validated};
 
 /// The current step of a rolling update.
 pub(super) struct Upgrade {
@@ -28,7 +28,11 @@ pub(super) fn next(group: &Validated, observed: &Observed, step: &Step) -> Optio
         revision: wanted,
     };
     rollout.outdated().next()?;
-    if group.upgrade.type_ == UpgradeType::OnDelete {
+    // An ephemeral pod has no data to lose before the bootstrap.
+    let is_empty = matches!(group.storage, Storage::Ephemeral { .. })
+        && group.replicas == 1
+        && !matches!(observed.initialization, Initialization::Done { .. });
+    if group.upgrade.type_ == UpgradeType::OnDelete && !is_empty {
         return Some(rollout.by_hand());
     }
     if matches!(step, Step::Initialize { .. }) {
@@ -69,7 +73,7 @@ impl<'a> Rollout<'a> {
             progress: Progress::Moving(
                 "UpgradePending",
                 format!(
-                    "delete {} one by one to upgrade them: `upgrade.type` is OnDelete",
+                    "delete {} one by one to upgrade them: `upgrade.type` is OnDelete, or the only copy of the data goes with its pod",
                     names.join(", ")
                 ),
             ),
