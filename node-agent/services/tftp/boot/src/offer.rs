@@ -77,9 +77,27 @@ impl Offer {
             Choice::Always(profile) | Choice::Once(profile, _) => with_loader(&profile),
             _ => None,
         };
+        let standing = Standing::of(state, identity);
+        // DHCP tells no serial number, and a profile's own loader never asks. So only iPXE can spare such a device.
+        let may_be_assigned = || {
+            inventory.devices_after(None).any(|(_, record)| {
+                record.assignment.is_some()
+                    && record
+                        .identifiers
+                        .keys()
+                        .all(|id| matches!(id, Device::Serial(_)))
+            })
+        };
+        let is_offered = |(name, loader): &(ProfileName, Loader)| match loader {
+            Loader::Ipxe => false,
+            Loader::File(_) => {
+                !(standing == Standing::Unknown && inventory.installs(name) && may_be_assigned())
+            }
+            Loader::Shim => true,
+        };
         Self {
-            standing: Standing::of(state, identity),
-            loader: loader.filter(|(_, loader)| *loader != Loader::Ipxe),
+            standing,
+            loader: loader.filter(is_offered),
         }
     }
 }

@@ -111,3 +111,26 @@ fn the_assignment_and_its_loader_decide_what_each_client_is_offered() {
     "#]]
     .assert_eq(&lines.map(|(name, offers)| format!("{name}: {offers}\n")).concat());
 }
+
+#[test]
+fn default_installer_keeps_its_loader_back_while_only_a_serial_number_spares_a_device() {
+    let mut state = state_after(Loader::File("own.0".to_owned()), &[]);
+    let assign = |device: &str, target, request| Change::Edit {
+        edits: vec![Edit::of(device.parse().unwrap(), Action::Assign(target))],
+        request,
+        is_dry_run: false,
+    };
+    let (name, identity) = ("p".parse().unwrap(), Identity::parse("525400123456__").unwrap());
+    let changes = [
+        (assign("default", Target::Always(Clone::clone(&name)), 1), "own.0"),
+        (Change::Adopt, "own.0"),
+        (Change::MarkInstaller(name), "own.0"),
+        (assign("serial:db1", Target::Local, 2), "bios.kpxe"),
+    ];
+    for ((change, file), index) in changes.into_iter().zip(10..) {
+        let outcome = state.apply(LogTime { unix_ms: 1, index }, Command::Boot(Box::new(change)));
+        assert!(!matches!(outcome, Outcome::Boot(Err(_))), "{outcome:?}");
+        let decision = decide(&state, (Client::Pxe(Platform::Bios), &identity), true).unwrap();
+        assert!(decision.file.ends_with(file), "{decision:?}");
+    }
+}
