@@ -282,10 +282,13 @@ pub(crate) struct Mount {
     pub path: String,
 }
 
+/// The name of the volume with the server certificate for client TLS.
+pub(crate) const CLIENT_TLS_VOLUME: &str = "client-tls";
+
 /// Mounts the Secret with the server certificate for client TLS.
 fn client_tls_mount(secret: Option<&LocalName>) -> Option<Mount> {
     let keys = [CERTIFICATE, CERTIFICATE_KEY].map(|key| (key, key));
-    secret.map(|secret| keys_mount("client-tls", &secret.name, CLIENT_TLS_DIR, &keys))
+    secret.map(|secret| keys_mount(CLIENT_TLS_VOLUME, &secret.name, CLIENT_TLS_DIR, &keys))
 }
 
 /// Paths of the server certificate and key that [`client_tls_mount`] mounts.

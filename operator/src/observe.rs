@@ -403,6 +403,9 @@ fn pod(found: &core::Pod, now: Timestamp) -> Pod {
         },
         is_terminating: found.metadata.deletion_timestamp.is_some(),
         has_certificates: volumes.clone().any(|volume| volume.name == PEER_TLS_VOLUME),
+        has_client_tls: volumes
+            .clone()
+            .any(|volume| volume.name == crate::kinds::CLIENT_TLS_VOLUME),
         claims: volumes
             .filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone()))
             .collect(),

@@ -52,6 +52,8 @@ pub(crate) struct Pod {
     pub has_certificates: bool,
     /// Why the pod cannot run; `None` if no problem is known.
     pub trouble: Option<String>,
+    /// Whether it mounts a server certificate for clients.
+    pub has_client_tls: bool,
     /// The names of its volume claims.
     pub claims: Vec<String>,
     /// Whether one of them has been deleted. Kubernetes then removes the volume as soon as the pod stops.

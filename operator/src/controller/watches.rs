@@ -210,7 +210,10 @@ fn trim_pod(pod: &mut Pod) {
         .retain(|name, _| POD_LABELS.contains(&name.as_str()));
     if let Some(spec) = &mut pod.spec {
         let mut volumes = spec.volumes.take().unwrap_or_default();
-        volumes.retain(|volume| volume.name == PEER_TLS_VOLUME || volume.persistent_volume_claim.is_some());
+        volumes.retain(|volume| {
+            [PEER_TLS_VOLUME, crate::kinds::CLIENT_TLS_VOLUME].contains(&volume.name.as_str())
+                || volume.persistent_volume_claim.is_some()
+        });
         volumes.shrink_to_fit();
         *spec = core::PodSpec {
             node_name: spec.node_name.take(),

@@ -3,6 +3,9 @@
 //! The pod template names a ConfigMap. While only options change that members can adopt while they run, the template keeps
 //! its ConfigMap, and the operator commits the options to the log, where they override the file.
 
+use operator_api::ServiceKind;
+use operator_api::config::group::GroupConfig;
+
 use super::{Observed, Plan, StatefulSet, UPGRADE_FAILED, UPGRADING};
 use crate::validate::{Validated, hash};
 
@@ -53,6 +56,14 @@ pub(crate) fn must_send(group: &Validated, observed: &Observed, plan: &Plan) -> 
     // the log, so no missing pod may hold them up.
     let replaces_pods = matches!(plan.progress.pending(), Some((UPGRADING | UPGRADE_FAILED, _)));
     is_supported(observed) && (status.version > 0 || is_kept || may_lack_rules || !replaces_pods)
+}
+
+/// Keeps a hub's TLS out of `config` until all pods mount its certificate. A hub adopts that option at once, and serves no
+/// client without the files.
+pub(crate) fn withhold_unmounted(config: &mut GroupConfig, group: &Validated, observed: &Observed) {
+    if group.names.kind == ServiceKind::Adc && observed.pods.values().any(|pod| !pod.has_client_tls) {
+        config.options.remove("service.tls");
+    }
 }
 
 /// Whether some member responds, and all that do can read a configuration in the log.

@@ -92,6 +92,7 @@ impl World {
             is_terminating: false,
             has_certificates: false,
             trouble: None,
+            has_client_tls: false,
             claims: Vec::new(),
             is_volume_deleted: false,
         };

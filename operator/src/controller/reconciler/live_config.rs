@@ -37,6 +37,7 @@ impl<K: Group> GroupReconciler<'_, K> {
                 key: file.key.to_owned(),
             });
         }
+        plan::live_config::withhold_unmounted(&mut config, self.group, self.observed);
         let must_send = plan::live_config::must_send(self.group, self.observed, &self.plan);
         let Some(leader) = self.leader().filter(|_| must_send) else {
             return found;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::build::restart_hash;
-use crate::plan::live_config::keep_config_maps;
+use crate::plan::live_config::{keep_config_maps, withhold_unmounted};
 use crate::validate::hash;
 
 /// Whether a change to `spec` leaves the pods' ConfigMap as it is, if this many members can read a stored configuration.
@@ -40,4 +40,17 @@ fn only_options_that_need_a_restart_replace_pods() {
 #[test]
 fn one_older_member_makes_every_change_replace_pods() {
     assert!(!keeps_pods(json!({"limits": {"sessionsMax": 5000}}), 2));
+}
+
+#[test]
+fn tls_of_a_hub_is_withheld_until_all_pods_mount_the_certificate() {
+    let mut world = World::new(3);
+    world.service.names.kind = ServiceKind::Adc;
+    for ordinal in 0..3 {
+        world.pod(ordinal).has_client_tls = true;
+        let mut config = operator_api::config::group::GroupConfig::default();
+        config.options.insert("service.tls".to_owned(), json!({}));
+        withhold_unmounted(&mut config, &world.service, &world.observed);
+        assert_eq!(config.options.is_empty(), ordinal < 2);
+    }
 }
