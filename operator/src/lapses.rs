@@ -1,49 +1,17 @@
 //! What a changed spec loses by absence, in the resource's own terms. A change that would open access in this way is held
 //! until the resource states it. Pure.
 
-use operator_api::MemberConfig;
 use operator_api::config::Lapse;
 use operator_api::config::group::GroupConfig;
 use serde_json::Value;
 
 use crate::validate::Validated;
+use crate::validate::restrictions::{OF_RESOURCE, at};
 
 /// Annotation of a resource: the fields whose absence is meant, separated by commas.
 const ANNOTATION: &str = "quorate.dev/open";
 /// Annotation in which `kubectl apply` keeps the manifest.
 pub(crate) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-
-/// The fields that are no option of the members, each with the effect of its absence and whether that opens access.
-const OF_RESOURCE: [(&str, &str, bool); 8] = [
-    (
-        "clientTls",
-        "lets clients send their passwords in plain text",
-        true,
-    ),
-    ("tokens.allowedGrants", "lets every KvUser have any grant", true),
-    (
-        "networkPolicy.clientsFrom",
-        "opens the client ports to all sources",
-        true,
-    ),
-    (
-        "networkPolicy.adminFrom",
-        "opens the admin port to all sources",
-        true,
-    ),
-    (
-        "service.loadBalancerSourceRanges",
-        "admits all networks at the load balancer",
-        true,
-    ),
-    ("backup", "turns backups off", false),
-    (
-        "backup.archive.encryptionSecretRef",
-        "leaves new backups unencrypted",
-        false,
-    ),
-    ("caches", "deletes the edge caches", false),
-];
 
 /// A field of the spec that is dropped, emptied or null.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +57,7 @@ impl Lost {
             .collect()
     }
 
-    /// What `group` has lost since a deleted resource, which has left these [`restrictions`] on a volume.
+    /// What `group` has lost since a deleted resource, which has left these [restrictions](Validated::restrictions) on a volume.
     pub(crate) fn since(former: &str, group: &Validated) -> Vec<Self> {
         let read = |text| serde_json::from_str::<(Value, GroupConfig)>(text).unwrap_or_default();
         let (before, spec) = (
@@ -131,25 +99,6 @@ impl Lost {
     }
 }
 
-/// The parts of a `spec`, and of its members' options, whose absence would open access, as JSON; `None` if it has none.
-pub(crate) fn restrictions(spec: &Value, agent: &MemberConfig) -> Option<String> {
-    let (mut fields, mut options) = (Value::Null, GroupConfig::of_whole_file(agent));
-    for (field, ..) in OF_RESOURCE.into_iter().filter(|(.., opens)| *opens) {
-        if let Some(value) = at(spec, field) {
-            *field
-                .split('.')
-                .fold(&mut fields, |section, name| &mut section[name]) = value.clone();
-        }
-    }
-    let mut lapses = Lapse::between(&options, &GroupConfig::default());
-    lapses.retain(|lapse| lapse.opens);
-    // The prefixes of sources decide which rules cover their files.
-    let is_kept =
-        |option: &str| option == "service.sources" || lapses.iter().any(|lapse| lapse.field == option);
-    options.options.retain(|option, _| is_kept(option));
-    (!fields.is_null() || !lapses.is_empty()).then(|| serde_json::json!([fields, options]).to_string())
-}
-
 /// Whether a list has an item that is a former one with a part left out, as a selector without its labels is.
 fn has_widened_item(before: &Value, after: &Value) -> bool {
     fn is_part_of(part: &Value, whole: &Value) -> bool {
@@ -182,10 +131,6 @@ pub(crate) fn without_braces(stored: &Value) -> Vec<String> {
     empty
         .map(|field| format!("`{field}` has no value, so it is off: write `{{}}` to turn it on"))
         .collect()
-}
-
-fn at<'a>(spec: &'a Value, field: &str) -> Option<&'a Value> {
-    spec.pointer(&format!("/{}", field.replace('.', "/")))
 }
 
 #[cfg(test)]

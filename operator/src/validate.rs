@@ -9,6 +9,7 @@ mod config_text;
 mod network_policy;
 mod pod;
 mod pod_fragment;
+pub(crate) mod restrictions;
 mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +59,7 @@ pub(crate) struct Settings {
 /// alike.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Validated {
-    /// See [`crate::lapses::restrictions`]. The volume claims record them.
+    /// See [`restrictions::of`]. The volume claims record them.
     pub restrictions: Option<String>,
     pub names: Names,
     /// The owner reference that the resource's child objects carry.
@@ -273,7 +274,7 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
         mounts: mounts(resource),
         serves_everywhere: resource.serves_everywhere(),
         keeps_passwords: resource.keeps_passwords(),
-        restrictions: crate::lapses::restrictions(&serde_json::json!(resource)["spec"], &agent),
+        restrictions: restrictions::of(&serde_json::json!(resource)["spec"], &agent),
         agent,
         config_hash: hash(&config_text),
         config_text,

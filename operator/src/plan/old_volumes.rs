@@ -15,7 +15,7 @@ pub(crate) struct OldVolume {
     pub claim: String,
     /// The service that the claim was created for.
     pub service: String,
-    /// The [restrictions](crate::lapses::restrictions) of the deleted resource.
+    /// The [restrictions](crate::validate::Validated::restrictions) of the deleted resource.
     pub closed_by: Option<String>,
 }
 

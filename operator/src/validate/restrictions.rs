@@ -1,0 +1,62 @@
+//! The parts of a spec that restrict access. Pure.
+
+use operator_api::MemberConfig;
+use operator_api::config::Lapse;
+use operator_api::config::group::GroupConfig;
+use serde_json::Value;
+
+/// The fields that are no option of the members, each with the effect of its absence and whether that opens access.
+pub(crate) const OF_RESOURCE: [(&str, &str, bool); 8] = [
+    (
+        "clientTls",
+        "lets clients send their passwords in plain text",
+        true,
+    ),
+    ("tokens.allowedGrants", "lets every KvUser have any grant", true),
+    (
+        "networkPolicy.clientsFrom",
+        "opens the client ports to all sources",
+        true,
+    ),
+    (
+        "networkPolicy.adminFrom",
+        "opens the admin port to all sources",
+        true,
+    ),
+    (
+        "service.loadBalancerSourceRanges",
+        "admits all networks at the load balancer",
+        true,
+    ),
+    ("backup", "turns backups off", false),
+    (
+        "backup.archive.encryptionSecretRef",
+        "leaves new backups unencrypted",
+        false,
+    ),
+    ("caches", "deletes the edge caches", false),
+];
+
+/// The parts of a `spec`, and of its members' options, whose absence would open access, as JSON; `None` if it has none.
+pub(super) fn of(spec: &Value, agent: &MemberConfig) -> Option<String> {
+    let (mut fields, mut options) = (Value::Null, GroupConfig::of_whole_file(agent));
+    for (field, ..) in OF_RESOURCE.into_iter().filter(|(.., opens)| *opens) {
+        if let Some(value) = at(spec, field) {
+            *field
+                .split('.')
+                .fold(&mut fields, |section, name| &mut section[name]) = value.clone();
+        }
+    }
+    let mut lapses = Lapse::between(&options, &GroupConfig::default());
+    lapses.retain(|lapse| lapse.opens);
+    // The prefixes of sources decide which rules cover their files.
+    let is_kept =
+        |option: &str| option == "service.sources" || lapses.iter().any(|lapse| lapse.field == option);
+    options.options.retain(|option, _| is_kept(option));
+    (!fields.is_null() || !lapses.is_empty()).then(|| serde_json::json!([fields, options]).to_string())
+}
+
+/// The value of a `field` such as `tokens.allowedGrants`.
+pub(crate) fn at<'a>(spec: &'a Value, field: &str) -> Option<&'a Value> {
+    spec.pointer(&format!("/{}", field.replace('.', "/")))
+}
