@@ -99,7 +99,7 @@ fn former_leader_with_a_stalled_disk_ends_its_streams_and_refuses_reads() -> any
         let mut watch = Process::start("the watch", watch, machines.disk(1).join("watch"))?;
         watch.await_output("200 OK")?;
         let stall = machines.stall_disk(1)?;
-        eventually("the others go on", DEADLINE, || {
+        eventually("the others continue", DEADLINE, || {
             responds(curl(url(2, "kv/key")).put("new"), 200)
         })?;
         watch.wait(2 * DEADLINE)?;
