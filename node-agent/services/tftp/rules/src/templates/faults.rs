@@ -104,7 +104,7 @@ impl Faults {
     }
 
     pub(super) fn has_learned(&self, path: &FilePath) -> bool {
-        self.learned.lock().contains(path)
+        self.learned.lock().contains(path) || self.of_profiles.lock().contains(path)
     }
 
     /// The learned templates that still exist. The others are forgotten.
