@@ -263,9 +263,11 @@ fn ticket_is_confirmed_again_after_a_failover_and_by_no_other_boot() -> anyhow::
 #[test]
 fn missing_variable_fails_the_boot_visibly_and_a_cancellation_voids_its_ticket() -> anyhow::Result<()> {
     with_devices(1, |machines| {
-        let loading = ticket(&server(2), "525400000003__")?;
+        let outdated = ticket(&server(2), "525400000003__")?;
         let unset = "devices set web2 --unset root_password";
         machines.cli_says(unset, 0, "cannot boot its profile")?;
+        ensure!(!may_start(&outdated, &server(1))?);
+        let loading = ticket(&server(1), "525400000003__")?;
         let (status, why) = loading.fetch(&server(1), "debian", "quorate-once.ipxe")?;
         ensure!(status == 500 && why.contains("root_password"), "{why}");
         eventually("the page shows the failure", DEADLINE, || {
