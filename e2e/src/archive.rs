@@ -141,22 +141,35 @@ impl TestArchive {
 
     /// Restores a group of one member to a moment.
     pub fn restore(&self, service: ServiceKind, to: &str) -> anyhow::Result<Group> {
-        self.restore_with(service, &[format!("--to={to}")])
+        self.restore_with(service, &[format!("--to={to}")], None)
     }
 
     /// Like [`Self::restore`], for the items of a [`crate::ServiceClient`]. A hub's are accounts, which go back only on request.
-    pub fn restore_items(&self, service: ServiceKind, to: &str) -> anyhow::Result<Group> {
+    /// A store or hub that was closed needs the `closing` options.
+    pub fn restore_items(
+        &self,
+        service: ServiceKind,
+        to: &str,
+        closing: Option<Value>,
+    ) -> anyhow::Result<Group> {
         let mut options = vec![format!("--to={to}")];
         options.extend((service == ServiceKind::Adc).then(|| "--credentials-of-moment".to_owned()));
-        self.restore_with(service, &options)
+        self.restore_with(service, &options, closing)
     }
 
-    fn restore_with(&self, service: ServiceKind, options: &[String]) -> anyhow::Result<Group> {
+    fn restore_with(
+        &self,
+        service: ServiceKind,
+        options: &[String],
+        closing: Option<Value>,
+    ) -> anyhow::Result<Group> {
         Group::start_with(GroupOptions {
             service,
             replicas: 1,
             restore_encrypted: Some((self.options()[0].2.clone().into(), self.path("key").into())),
             restore_options: [&self.flags()[2..], options].concat(),
+            kv_options: closing.clone().filter(|_| service == ServiceKind::Kv),
+            adc_options: closing.filter(|_| service == ServiceKind::Adc),
             ..GroupOptions::default()
         })
     }

@@ -60,7 +60,7 @@ fn await_requests(group: &Group, result: &str, count: u32) -> anyhow::Result<()>
 #[test]
 fn random_datagrams_and_acks_of_strangers_are_ignored() -> anyhow::Result<()> {
     survives("datagrams", |group| {
-        let noise = random_bytes(7, MIB);
+        let (noise, mut last) = (random_bytes(7, MIB), group.raw_client()?);
         for round in 0..300_usize {
             let socket = group.raw_client()?;
             for packet in 0..20 {
@@ -73,6 +73,8 @@ fn random_datagrams_and_acks_of_strangers_are_ignored() -> anyhow::Result<()> {
                 socket.send(&datagram).ok();
             }
         }
+        // The server answers in order. A later client with a reused port would otherwise get the error for one of these.
+        last.download("missing", &[])?;
         await_requests(group, "malformed", 0)
     })
 }

@@ -1,7 +1,9 @@
 //! The oracles of the continuous backup.
 
 use anyhow::{Context as _, ensure};
+use operator_api::ServiceKind;
 use operator_api::verdict::ContinuousStatus;
+use serde_json::json;
 
 use super::{Oracle, Oracles, PASSWORD, Rack};
 use crate::archive::await_archived_by;
@@ -61,11 +63,20 @@ impl Rack<'_> {
     /// Fails unless a restore to this moment has only its first write.
     pub(super) fn check_moment(&self, Moment { time, before, after }: &Moment) -> anyhow::Result<()> {
         self.await_archived()?;
-        let restored = self.archive.restore_items(self.campaign.service, time);
-        let restored = restored.context(Oracle::Moment.failed(format!("{time} cannot be restored")))?;
         // A local group inherits no tokens file, but etcd's users are data.
+        let tokens = tempfile::NamedTempFile::new()?;
+        let entry = json!({"name": "app", "token": PASSWORD, "access": "write"});
+        std::fs::write(&tokens, json!({"tokens": [entry]}).to_string())?;
+        let closing = match self.campaign.service {
+            ServiceKind::Kv => (self.campaign.clients == 0).then(|| json!({"tokensFile": tokens.path()})),
+            ServiceKind::Adc => Some(json!({"registeredOnly": true})),
+            ServiceKind::Tftp => None,
+        };
+        let is_closed = closing.is_some() || self.campaign.clients > 0;
+        let restored = self.archive.restore_items(self.campaign.service, time, closing);
+        let restored = restored.context(Oracle::Moment.failed(format!("{time} cannot be restored")))?;
         let mut client = restored.client()?;
-        if self.campaign.clients > 0 {
+        if is_closed {
             client = client.with_password(self.history.token());
         }
         ensure!(
@@ -75,7 +86,7 @@ impl Rack<'_> {
             ))
         );
         ensure!(
-            !client.has(after, PASSWORD)?,
+            client.is_refused(after)? || !client.has(after, PASSWORD)?,
             Oracle::Moment.failed(format!("{time} has `{after}`, which was written after it"))
         );
         Ok(())

@@ -138,7 +138,7 @@ fn faults(group: &Group, archive: &mut TestArchive, written: impl Fn() -> usize)
 
 /// Each name must have its last acknowledged value, or that of a write that was in flight at `at_ms`.
 fn check(archive: &TestArchive, service: ServiceKind, writes: &[Write], at_ms: i64) -> anyhow::Result<()> {
-    let group = archive.restore_items(service, &Timestamp::from_millisecond(at_ms)?.to_string())?;
+    let group = archive.restore_items(service, &Timestamp::from_millisecond(at_ms)?.to_string(), None)?;
     let listed = list(&group)?;
     for name in (0..CLIENTS * NAMES).map(|number| format!("name{number}")) {
         let sent = writes
