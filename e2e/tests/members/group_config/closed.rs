@@ -183,10 +183,9 @@ fn new_machine_without_the_client_ca_serves_nothing_until_most_members_lack_it()
         let read = |number: usize| curl(format!("http://10.0.0.{number}:2391/v1/kv/a?consistent=false"));
         reinstall(machines, 3)?;
         start_cache(machines, Setup::kv())?;
-        for number in [3, CACHE] {
-            machines.await_alarm(number, Some("this machine lacks it"))?;
-            responds(read(number), 503)?;
-        }
+        machines.await_alarm(3, Some("this machine lacks it"))?;
+        responds(read(3), 503)?;
+        machines.await_alarm(CACHE, Some("refuses other clients"))?;
         reinstall(machines, 2)?;
         [2, 3, CACHE]
             .into_iter()

@@ -257,7 +257,7 @@ fn revocation_list_that_one_machine_misses_raises_an_alarm_and_a_restore_needs_o
             revoke(machines, number, if number == 1 { 7 } else { 8 })?;
             machines.start_configured(number)?;
         }
-        machines.await_alarm(1, Some("revokes other client certificates"))?;
+        machines.await_alarm(1, Some("refuses other clients"))?;
         revoke(machines, 1, 8)?;
         ALL.into_iter()
             .try_for_each(|number| machines.await_alarm(number, None))?;
