@@ -59,15 +59,20 @@ impl Lost {
 
     /// What `group` has lost since a deleted resource, which has left these [restrictions](Validated::restrictions) on a volume.
     pub(crate) fn since(former: &str, group: &Validated) -> Vec<Self> {
-        let read = |text| serde_json::from_str::<(Value, GroupConfig)>(text).unwrap_or_default();
-        let (before, spec) = (
-            read(former),
-            read(group.restrictions.as_deref().unwrap_or_default()).0,
-        );
-        Self::of(
-            (&before.0, &before.1),
-            (&spec, &GroupConfig::of_whole_file(&group.agent)),
-        )
+        let read = |text| serde_json::from_str::<(Value, GroupConfig)>(text);
+        let options = GroupConfig::of_whole_file(&group.agent);
+        let Ok(before) = read(former) else {
+            // An earlier operator recorded only the fields' names. Any other text holds the resource too.
+            let own = Lapse::between(&options, &GroupConfig::default()).into_iter();
+            let own = Vec::from_iter(own.map(|lapse| Self::from(lapse).0.field));
+            let effect = "opens the data that a deleted resource has left on its volumes";
+            let lost = former
+                .split(',')
+                .filter(|field| !field.is_empty() && !own.iter().any(|own| own == field));
+            return lost.map(|field| Self(Lapse::new(field, effect, true))).collect();
+        };
+        let (spec, _) = read(group.restrictions.as_deref().unwrap_or_default()).unwrap_or_default();
+        Self::of((&before.0, &before.1), (&spec, &options))
     }
 
     /// Says what happens.

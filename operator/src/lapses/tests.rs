@@ -260,3 +260,17 @@ fn item_that_loses_a_part_is_widened_and_one_that_is_changed_or_removed_is_not()
         assert_eq!(has_widened_item(&before, &after), expected, "{after}");
     }
 }
+
+#[test]
+fn volume_that_lists_only_field_names_holds_a_resource_without_them() {
+    let lost = |spec: Value| {
+        let resource = json!({
+            "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": "store"}, "spec": spec,
+        });
+        let resource: operator_api::resources::KvResource = serde_json::from_value(resource).unwrap();
+        let group = validate(&resource, &Settings::default()).unwrap();
+        Lost::since("tokens", &group).len()
+    };
+    assert_eq!(lost(json!({"image": "agent"})), 1);
+    assert_eq!(lost(json!({"image": "agent", "tokens": {}})), 0);
+}
