@@ -72,7 +72,7 @@ features! {
     BootSafeguards = 15, "boot devices that are never merged; deadlines of installations; profiles that install; profiles in \
          the trash",
         "the former rules decide about sheets and resources; deadlines, `--installs` and `devices ignore` are refused";
-    RequiredProtections = 15, "a store's client CA and revocation lists are required of every member and edge cache",
+    RequiredProtections = 15, "a store's client CA and revocation lists are required of every member",
         "a new machine without them serves all clients";
 }
 
