@@ -169,6 +169,9 @@ pub(crate) fn each(visitor: &mut impl Visitor) {
     visitor.visit::<AdcResource>();
 }
 
+/// The name of a boot server's HTTP port, also with TLS.
+pub(crate) const WEB_PORT_NAME: &str = "http";
+
 /// A port that clients use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ClientPort {
@@ -220,7 +223,7 @@ impl ClientPort {
         let inner_port = shifted(given, WEB_PORT);
         let pod_port = pod_port(given, inner_port, service_port);
         Ok(Self {
-            name: "http",
+            name: WEB_PORT_NAME,
             protocol: "TCP",
             service_port,
             pod_port,

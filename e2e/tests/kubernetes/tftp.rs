@@ -3,7 +3,8 @@
 use e2e::clock::DEADLINE as SOON;
 use e2e::data::random_bytes;
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{ClientPod, ClusterTest, RunningDownload, TftpCluster};
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, RunningDownload, TftpCluster, manifest};
+use serde_json::json;
 
 /// A slow download of this takes 25 s at least, so that a leader can be killed in the middle.
 const LONG: usize = 4 << 20;
@@ -113,5 +114,30 @@ fn members_in_their_nodes_networks_serve_and_survive_their_leader() -> anyhow::R
             vec![Box::new(client.download_slowly("tftp://boot/image")?)];
         boot.downloads_across(download, &content, kill)?;
         boot.await_settled()
+    })
+}
+
+#[test]
+fn http_keeps_its_port_until_the_leader_speaks_https() -> anyhow::Result<()> {
+    ClusterTest::shared("tftp-https").run(|space, _operator| {
+        let boot = manifest("TftpCluster", "boot", &json!({"http": {}}));
+        let boot = TftpCluster::apply(space, "boot", &boot)?;
+        boot.await_settled()?;
+        boot.put("menu", b"menu")?;
+        boot.change(&json!({"http": {"tls": {"secretRef": {"name": "late"}}}}))?;
+        boot.await_reason("Progressing", "Upgrading", DEADLINE)?;
+        let client = ClientPod::start(space, "client", None)?;
+        client.fetch("http://boot/menu", b"menu", SOON)?;
+
+        let made = rcgen::generate_simple_self_signed(["boot".to_owned()])?;
+        let secret = json!({
+            "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "late"}, "type": "kubernetes.io/tls",
+            "stringData": {"tls.crt": made.cert.pem(), "tls.key": made.signing_key.serialize_pem()},
+        });
+        space.apply(&secret.to_string())?;
+        e2e::eventually("HTTPS on port 443", DEADLINE, || {
+            client.run(&["curl", "-fsSk", "--max-time", "5", "https://boot/menu"])
+        })
+        .map(drop)
     })
 }

@@ -58,7 +58,7 @@ pub(super) async fn reconcile<K: Group>(
     })?;
     let InForce {
         resource,
-        group,
+        mut group,
         held_back,
         losses,
     } = match spec {
@@ -88,12 +88,9 @@ pub(super) async fn reconcile<K: Group>(
     preflight::notice_refusal(context, memory, &group, &mut observed).await;
     preflight::notice_deleted_claims(context, memory, &group, &mut observed).await;
     preflight::notice_missing_volumes(context, &group, &mut observed).await;
-    let (group, plan, turn) = decide(
-        context,
-        group,
-        &observed,
-        former.as_ref().map(|former| &former.group),
-    );
+    live_config::keep_web_port(&shared.client, &mut group, &observed).await?;
+    let reported = former.as_ref().map(|former| &former.group);
+    let (group, plan, turn) = decide(context, group, &observed, reported);
     let mut work = GroupReconciler {
         resource: &resource,
         context,

@@ -4,9 +4,10 @@
 //! its ConfigMap, and the operator commits the options to the log, where they override the file.
 
 use operator_api::ServiceKind;
+use operator_api::config::ServiceSettings;
 use operator_api::config::group::GroupConfig;
 
-use super::{Observed, Plan, StatefulSet, UPGRADE_FAILED, UPGRADING};
+use super::{Observed, Plan, Pod, StatefulSet, UPGRADE_FAILED, UPGRADING};
 use crate::validate::{Validated, hash};
 
 /// Makes each set of pods keep its ConfigMap if no restart is needed. `restart_hash` covers everything about a set whose
@@ -64,6 +65,22 @@ pub(crate) fn withhold_unmounted(config: &mut GroupConfig, group: &Validated, ob
     if group.names.kind == ServiceKind::Adc && observed.pods.values().any(|pod| !pod.has_client_tls) {
         config.options.remove("service.tls");
     }
+}
+
+/// Whether a boot server changes between HTTP and HTTPS, and has no leader yet that speaks the new protocol.
+pub(crate) fn awaits_web_protocol(group: &Validated, observed: &Observed) -> bool {
+    let ServiceSettings::Tftp(tftp) = &group.agent.service else {
+        return false;
+    };
+    let is_former = |pod: &Pod| {
+        tftp.http
+            .as_ref()
+            .is_some_and(|http| http.tls.is_some() != pod.has_client_tls)
+    };
+    let leader = observed
+        .leader()
+        .and_then(|leader| observed.pods.get(&leader.name));
+    leader.map_or_else(|| observed.pods.values().any(is_former), is_former)
 }
 
 /// Whether some member responds, and all that do can read a configuration in the log.

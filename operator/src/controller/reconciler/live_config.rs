@@ -1,7 +1,7 @@
-//! Sends the resource's options, and the files that they name, to the group's leader.
+//! Sends the resource's options, and the files that they name, to the group's leader, once its pods are ready for them.
 
-use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use kube::Api;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
+use kube::{Api, Client};
 use operator_api::ServiceKind;
 use operator_api::admin::config::ApplyConfig;
 use operator_api::config::Lapse;
@@ -9,13 +9,50 @@ use operator_api::config::group::{GroupConfig, STORED};
 
 use super::GroupReconciler;
 use crate::apply::Apply;
-use crate::kinds::{Group, StoredFile};
+use crate::kinds::{Group, StoredFile, WEB_PORT_NAME};
 use crate::lapses::Lost;
 use crate::members::{AdminEndpoint, StepError};
 use crate::memory::ResourceState;
-use crate::plan;
+use crate::plan::{self, Observed};
 use crate::status::events;
-use crate::validate::hash;
+use crate::validate::{Validated, hash};
+
+/// Keeps the number of the Services' HTTP port until the leader speaks the protocol that the new number is meant for. Its pod
+/// may never start, as with a mistyped Secret.
+pub(super) async fn keep_web_port(
+    client: &Client,
+    group: &mut Validated,
+    observed: &Observed,
+) -> Result<(), Apply> {
+    if !plan::live_config::awaits_web_protocol(group, observed) {
+        return Ok(());
+    }
+    let services = Api::<Service>::namespaced(client.clone(), &group.names.namespace);
+    let standing = services
+        .get_opt(&group.names.resource)
+        .await
+        .map_err(|source| Apply::Api {
+            what: "reading the Service".to_owned(),
+            source,
+        })?;
+    let ports = standing
+        .and_then(|service| service.spec?.ports)
+        .unwrap_or_default();
+    let web = ports
+        .iter()
+        .find(|port| port.name.as_deref() == Some(WEB_PORT_NAME));
+    let number = web.and_then(|port| u16::try_from(port.port).ok());
+    let of_caches = group.caches.iter_mut().flat_map(|caches| &mut caches.ports);
+    for port in group
+        .ports
+        .iter_mut()
+        .chain(of_caches)
+        .filter(|port| port.name == WEB_PORT_NAME)
+    {
+        port.service_port = number.unwrap_or(port.service_port);
+    }
+    Ok(())
+}
 
 impl<K: Group> GroupReconciler<'_, K> {
     /// Sends the configuration. The group keeps its copy of a file whose object is missing, which is then the error.
