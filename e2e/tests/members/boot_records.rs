@@ -541,6 +541,38 @@ fn broken_version_of_a_group_file_that_a_profile_includes_is_refused() -> anyhow
 }
 
 #[test]
+fn cut_off_edge_cache_starts_no_installation_that_includes_a_file_of_the_group() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        machines.put(1, "disk.inc", b"sda")?;
+        let sheet = "name,kernel,cmdline\nother,linux,disk={% include 'disk.inc' %}\n";
+        let sheet = machines.write_file(1, "profiles.csv", sheet)?;
+        machines.cli(&format!("profiles import {sheet}"))?;
+        machines.cli("profiles assign --once other 52:54:00:00:00:09")?;
+        let ticket = ticket(&server(2), "52-54-00-00-00-09__")?;
+        let script = || ticket.fetch(&server(2), "other", "quorate-once.ipxe");
+        let await_disk = |disk| {
+            eventually(disk, DEADLINE, || {
+                let (status, script) = script()?;
+                ensure!(status == 200 && script.contains(disk), "{script}");
+                Ok(())
+            })
+        };
+        await_disk("disk=sda")?;
+        machines.block(2, &format!("ip saddr {}", address(1)))?;
+        machines.put(1, "disk.inc", b"sdb")?;
+        let (status, text) = script()?;
+        ensure!(
+            status == 503 && text.contains("may be outdated"),
+            "{status} {text}"
+        );
+        machines.unblock(2)?;
+        await_disk("disk=sdb")?;
+        ensure!(may_start(&ticket, &server(2))?);
+        Ok(())
+    })
+}
+
+#[test]
 fn bulk_undelete_brings_back_no_script_of_a_device() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         for name in ["quorate-boot/devices/mac-525400000009", "other"] {

@@ -10,6 +10,7 @@ mod batch;
 mod boot;
 mod cache;
 mod change;
+mod current;
 mod error;
 mod forward;
 mod garbage;

@@ -12,6 +12,7 @@ use tftp_boot::script::{self, Cmdline, InvalidCmdline};
 use tftp_boot::{Boot, Identity, ProfileName, Ticket, grub, variables};
 use tftp_files::files::{BootError, BootReport, Files};
 use tftp_files::path::FilePath;
+use tftp_files::state::ContentHash;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
@@ -21,7 +22,7 @@ use crate::templates::RenderError;
 
 /// How long a machine's assignment waits for its identifiers to be recorded. A later boot records them otherwise.
 const OBSERVE_WAIT: Duration = Duration::from_secs(1);
-/// How long a confirmation waits for the group. iPXE retries after 5 s.
+/// How long a one-time boot waits for the group. iPXE retries after 5 s.
 const CONFIRM_WAIT: Duration = Duration::from_secs(4);
 
 /// Why a booting machine gets no response. The texts name the remedy.
@@ -94,7 +95,13 @@ impl Naming {
                 let profile = stored_profile(files, name)?;
                 permit(files, (name, Part::of(&profile, path.as_str())), boot.as_ref())?;
                 return self
-                    .render_attached(files, (path, (name, &profile)), boot.as_ref(), request)
+                    .render_attached(
+                        files,
+                        (path, (name, &profile)),
+                        boot.as_ref(),
+                        request,
+                        &mut Vec::new(),
+                    )
                     .await;
             }
             Generated::Receipt(Some(confirmation)) if may_confirm => {
@@ -152,7 +159,8 @@ impl Naming {
     }
 
     /// Returns a profile's command line for a machine. It renders all of the profile's templates first, so that
-    /// a missing variable stops the boot before it uses up a one-time assignment.
+    /// a missing variable stops the boot before it uses up a one-time assignment. A ticket covers only the profile's own
+    /// files, so any other that a template includes must be the group's present one.
     ///
     /// # Errors
     /// See [`BootFault`].
@@ -176,12 +184,14 @@ impl Naming {
         profile
             .stored_files()
             .try_for_each(|file| path_of(file).map(drop))?;
+        let mut read = Vec::new();
         for attached in profile.files.values().filter(|attached| attached.is_template) {
             self.render_attached(
                 files,
                 (&path_of(&attached.stored)?, (name, profile)),
                 boot,
                 request,
+                &mut read,
             )
             .await?;
         }
@@ -191,13 +201,26 @@ impl Naming {
                 ..
             } => {
                 let rendered = self
-                    .render_attached(files, (&path_of(template)?, (name, profile)), boot, request)
+                    .render_attached(
+                        files,
+                        (&path_of(template)?, (name, profile)),
+                        boot,
+                        request,
+                        &mut read,
+                    )
                     .await?;
                 String::from_utf8_lossy(&rendered).parse()
             }
             Start::Kernel { cmdline, .. } => cmdline.parse(),
             Start::Script(_) | Start::Nothing => Ok(Cmdline::default()),
         };
+        if boot.is_some_and(|boot| boot.ticket.is_some()) {
+            let checked = timeout(CONFIRM_WAIT, files.expect_current(&read)).await;
+            let checked = checked.unwrap_or_else(|_| Err("the group has not responded".to_owned()));
+            checked.map_err(|why| {
+                BootFault::Unavailable(format!("the profile's includes may be outdated: {why}"))
+            })?;
+        }
         let cmdline = cmdline.map_err(|error: InvalidCmdline| BootFault::Faulty(error.to_string()))?;
         let url = variables::profile_url(name, boot, &self.server_url(request));
         match files.local(|state| route::missing_file(state, (name, profile), &url, &cmdline)) {
@@ -214,10 +237,13 @@ impl Naming {
         (path, profile): (&FilePath, (&ProfileName, &Profile)),
         boot: Option<&Boot>,
         request: &TemplateRequest,
+        read: &mut Vec<(FilePath, Option<ContentHash>)>,
     ) -> Result<Bytes, BootFault> {
         let server_url = self.server_url(request);
         let variables = files.local(|state| variables::of(state.inventory(), profile.0, boot, &server_url));
-        let rendered = self.render_with(files, (path, profile), variables, request).await;
+        let rendered = self
+            .render_with(files, (path, profile), variables, request, read)
+            .await;
         rendered.map_err(|error| match error {
             RenderError::Busy => BootFault::Unavailable(error.to_string()),
             _ => BootFault::Faulty(error.to_string()),

@@ -49,7 +49,7 @@ use uncached::Uncached;
 
 /// A placeholder digest that does not match an empty bucket of the file list. Sending it makes the upstream member
 /// answer a long poll immediately.
-const NO_DIGEST: u64 = u64::MAX;
+pub(super) const NO_DIGEST: u64 = u64::MAX;
 
 /// Maximum number of concurrent fetches, so that small files do not each pay the link's latency in turn.
 const FETCHES_MAX: usize = 8;
@@ -789,7 +789,7 @@ impl<G: Group, L> Clone for Cache<G, L> {
     }
 }
 
-fn decode_part(message: Result<Bytes, AskError>) -> Result<Part, String> {
+pub(super) fn decode_part(message: Result<Bytes, AskError>) -> Result<Part, String> {
     postcard::from_bytes(&message.map_err(|error| error.to_string())?)
         .map_err(|error| format!("could not decode the file list: {error}"))
 }

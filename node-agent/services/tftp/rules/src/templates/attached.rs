@@ -8,6 +8,7 @@ use tftp_boot::ProfileName;
 use tftp_boot::inventory::Profile;
 use tftp_files::files::Files;
 use tftp_files::path::FilePath;
+use tftp_files::state::ContentHash;
 
 use super::RenderError;
 use super::inputs::{Inputs, include_paths, oversize};
@@ -17,13 +18,15 @@ use crate::names::RuleSettings;
 use crate::template::TemplateRequest;
 
 impl Naming {
-    /// Renders the template `path` of a profile with these variables, and without tables.
+    /// Renders the template `path` of a profile with these variables, and without tables. `read` gets the files that
+    /// it has looked for and that are not the profile's own.
     pub(crate) async fn render_with(
         &self,
         files: &Files,
         (path, profile): (&FilePath, (&ProfileName, &Profile)),
         variables: Vec<(String, String)>,
         request: &TemplateRequest,
+        read: &mut Vec<(FilePath, Option<ContentHash>)>,
     ) -> Result<Bytes, RenderError> {
         let terms = RuleSettings {
             groups: variables,
@@ -33,12 +36,19 @@ impl Naming {
             Job::new(path, &terms, request),
             Inputs::new(self, files).of_profile(profile),
         );
-        Ok(self
+        let rendered = self
             .templates
             .pool
             .render(&job, &mut inputs, &self.memory)
-            .await?
-            .bytes)
+            .await?;
+        let own = profile.1.paths(profile.0);
+        read.extend(
+            inputs
+                .opened
+                .contents()
+                .filter(|(path, _)| !own.contains(path.as_str())),
+        );
+        Ok(rendered.bytes)
     }
 
     /// Makes each attached file that a template includes by name a source: it is attached as `NAME.j2` from then on, and no

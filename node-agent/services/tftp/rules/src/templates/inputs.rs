@@ -8,6 +8,7 @@ use tftp_boot::ProfileName;
 use tftp_boot::inventory::Profile;
 use tftp_files::files::{Files, GetError, OpenFile};
 use tftp_files::path::FilePath;
+use tftp_files::state::ContentHash;
 
 use super::faults::Versions;
 use super::render::Role;
@@ -149,6 +150,13 @@ impl Opened {
         self.0
             .iter()
             .filter_map(|(path, file)| file.as_ref().map(|_| path))
+    }
+
+    pub(super) fn contents(&self) -> impl Iterator<Item = (FilePath, Option<ContentHash>)> {
+        let content = |file: &Arc<OpenFile>| file.version.content;
+        self.0
+            .iter()
+            .map(move |(path, file)| (path.clone(), file.as_ref().map(content)))
     }
 
     pub(super) fn versions(&self) -> Versions {

@@ -377,3 +377,24 @@ async fn cache_without_its_rules_removes_no_file() {
     *edge.net.lacks_rules.lock() = false;
     run_until(&cache, || !has_it()).await;
 }
+
+#[tokio::test]
+async fn files_of_a_cache_are_current_only_while_its_group_says_so() {
+    let (group, link, edge) = connected().await;
+    let _cache = Cache::new(edge.files[&1].clone(), link.clone(), alone(), all());
+    let is_current = async |name, content| {
+        edge.files[&1]
+            .expect_current(&[(path(name), content)])
+            .await
+            .is_ok()
+    };
+    let old = group.put("disk", b"sda").await.unwrap().content;
+    let new = group.put("disk", b"sdb").await.unwrap().content;
+    assert!(
+        is_current("disk", Some(new)).await && is_current("dis", None).await && is_current("x", None).await
+    );
+    assert!(!is_current("disk", Some(old)).await && !is_current("disk", None).await);
+    link.seen.is_down.send_replace(true);
+    assert!(!is_current("disk", Some(new)).await);
+    edge.files[&1].expect_current(&[]).await.unwrap();
+}
