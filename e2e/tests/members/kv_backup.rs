@@ -96,16 +96,33 @@ fn a_tftp_group_says_that_its_backup_needs_an_archive() -> anyhow::Result<()> {
 #[test]
 fn closed_store_passes_a_test_restore_and_starts_no_open_local_group() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
-    let [tokens, file] = ["tokens", "backup"].map(|name| dir.path().join(name).display().to_string());
-    let token = serde_json::json!({"name": "app", "token": "t".repeat(32), "access": "read"});
+    let [tokens, backup, snapshot] =
+        ["tokens", "backup", "snapshot"].map(|name| dir.path().join(name).display().to_string());
+    let secret = "t".repeat(32);
+    let token = serde_json::json!({"name": "app", "token": secret, "access": "admin"});
     fs::write(&tokens, serde_json::json!({"tokens": [token]}).to_string())?;
     let closed = Setup::kv()
         .members(1)
         .options(serde_json::json!({"tokensFile": tokens}));
     let group = closed.local()?;
     group.await_cli("config history", 0, "the members' files")?;
-    group.cli(&format!("backup {file}"))?;
-    let fresh = Group::prepare(Setup::kv().group_options())?;
-    fresh.cli(&format!("restore {file} --trial"))?;
-    fresh.cli_refuses(&format!("restore {file}"), "would lack service.tokensFile")
+    group.cli(&format!("backup {backup}"))?;
+    let save = ["--user", &format!("app:{secret}"), "snapshot", "save", &snapshot];
+    e2e::process::run(e2e::etcd::client(&[group.kv_port()], "etcdctl", &save)?, None)?;
+    for file in [&backup, &snapshot] {
+        let fresh = Group::prepare(Setup::kv().group_options())?;
+        fresh.cli(&format!("restore {file} --trial"))?;
+        fresh.cli_refuses(&format!("restore {file}"), "would lack service.tokensFile")?;
+    }
+    let restored = Group::start_with(GroupOptions {
+        restore: Some(snapshot.into()),
+        ..closed.group_options()
+    })?;
+    let get = e2e::etcd::client(&[restored.kv_port()], "etcdctl", &["get", "key"])?;
+    let refusal = e2e::process::run(get, None).unwrap_err();
+    assert!(
+        format!("{refusal:#}").contains("user name is empty"),
+        "{refusal:#}"
+    );
+    Ok(())
 }

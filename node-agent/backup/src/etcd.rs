@@ -9,7 +9,7 @@ use kv::state::auth::{Access, Auth, PasswordHash, Permission, User};
 use kv::state::etcd::{End, Pair, Record, Span};
 use kv::state::{Key, KvState, Value};
 use operator_api::config::KV_STORAGE_BYTES_MAX;
-use replication::{Backup, BackupHeader, State as _};
+use replication::{Backup, BackupHeader, ConfigVersion, State as _, StateBytes};
 use uuid::Uuid;
 
 use super::ETCD_MEMBER;
@@ -25,9 +25,9 @@ pub(super) fn read(file: &Path, now_ms: u64, users: EtcdUsers) -> anyhow::Result
         ),
         snapshot => snapshot?,
     };
-    let auth = match users {
-        EtcdUsers::Keep => auth(&snapshot.users)?,
-        EtcdUsers::Drop => Auth::default(),
+    let (auth, label) = match users {
+        EtcdUsers::Keep => (auth(&snapshot.users)?, snapshot.label),
+        EtcdUsers::Drop => (Auth::default(), None),
     };
     let leases = snapshot.leases.iter().map(|lease| {
         let ttl_ms = u64::try_from(lease.ttl.as_millis()).unwrap_or(u64::MAX);
@@ -59,7 +59,16 @@ pub(super) fn read(file: &Path, now_ms: u64, users: EtcdUsers) -> anyhow::Result
         unix_ms: now_ms,
         secret: None,
     };
-    let state = state.snapshot().into();
+    let mut state = StateBytes::from(state.snapshot());
+    if let Some(label) = label {
+        let label =
+            serde_json::from_slice(&label).context("reading what has protected the snapshot's keys")?;
+        state = state.with_config_version(ConfigVersion {
+            version: 1,
+            unix_ms: now_ms,
+            bytes: keys::with_label(&[], &label).into(),
+        });
+    }
     Ok(Backup { header, state })
 }
 

@@ -162,6 +162,7 @@ impl LiveConfig {
         node.export_config_with(Arc::new(move |bytes, to| {
             export(&keys, &own, bytes, to).map(Into::into)
         }));
+        node.read_label_with(|bytes| serde_json::to_vec(&keys::label_of(bytes)?).ok());
         let (state, holder) = (live.0.state.clone(), AddressHolder::default());
         node.restore_config_with(Arc::new(move |history| {
             let restored = restore(history, &setup.keys, &setup.own, (setup.restores_config, &holder))?;

@@ -85,9 +85,8 @@ pub(super) fn restore(
         Version::open(&keys, &newest.bytes)
     });
     match opened {
-        _ if history.newest().is_none() => {}
         Ok(version) => (label, kept) = (completed(label, &version), restores_config.then_some(version)),
-        Err(why) if restores_config => {
+        Err(why) if restores_config && keys::has_config(&newest.bytes) => {
             return Err(format!(
                 "the backup holds the group's configuration, but {why}: use the former group's secret, or add \
                  --restore-without-config"

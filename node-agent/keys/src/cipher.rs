@@ -86,6 +86,11 @@ pub fn label_of(sealed: &[u8]) -> Option<Label> {
     }
 }
 
+/// Whether there is a configuration besides the label. An etcd snapshot has none.
+pub fn has_config(sealed: &[u8]) -> bool {
+    !split_label(sealed).1.is_empty()
+}
+
 fn split_label(bytes: &[u8]) -> (&[u8], &[u8]) {
     match (bytes, bytes.iter().position(|byte| *byte == 0)) {
         ([FORMAT_LABELLED..=FORMAT_WITH_RULES, ..], Some(end)) => (&bytes[1..end], &bytes[end + 1..]),

@@ -28,7 +28,7 @@ use tokio::sync::watch;
 
 pub use agreement::{KeyReport, PeerKeys};
 use cipher::Key;
-pub use cipher::{Unreadable, label_of, with_label};
+pub use cipher::{Unreadable, has_config, label_of, with_label};
 pub use credentials::CredentialFiles;
 use credentials::{Credentials, InFiles};
 pub use keyring::DataKeys;

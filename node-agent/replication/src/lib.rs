@@ -37,7 +37,7 @@ mod transport;
 pub use compat::*;
 pub use contract::config::{
     CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, ExportTo,
-    KeepsConfig, KeyChange, RestoreConfig,
+    KeepsConfig, KeyChange, ReadLabel, RestoreConfig,
 };
 pub use contract::eligibility::{Candidacy, DEFAULT_PRIORITY};
 pub use contract::errors::{MembershipError, ProposeError, ReadError, ServeError, StartError};

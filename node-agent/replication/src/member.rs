@@ -34,7 +34,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 use uuid::Uuid;
 
-use crate::contract::config::{ConfigVersion, ExportConfig, ExportTo, RestoreConfig};
+use crate::contract::config::{ConfigVersion, ExportConfig, ExportTo, ReadLabel, RestoreConfig};
 use crate::contract::eligibility::Eligibility;
 use crate::contract::group::{Leadership, NodeId};
 use crate::contract::health::Health;
@@ -154,6 +154,7 @@ pub(crate) struct Hooks {
     /// The newest format that all edge caches read: 0 while that is unknown, and `None` if they do not count.
     pub(crate) caches_format: watch::Sender<Option<u32>>,
     pub(crate) export_config: OnceLock<ExportConfig>,
+    pub(crate) read_label: OnceLock<ReadLabel>,
     /// `None` in a program that gives its service fixed options, and uses no configuration in the log.
     pub(crate) rules: watch::Sender<Option<RulesState>>,
     /// See [`crate::NoRules::Stuck`].

@@ -55,6 +55,10 @@ pub enum KeyChange {
 /// this member cannot decrypt the version, and no bytes if such a reader should get no configuration.
 pub type ExportConfig = Arc<dyn Fn(&[u8], ExportTo) -> Option<Bytes> + Send + Sync>;
 
+/// Reads what has protected the group's data from a version that was exported for a backup; `None` if nothing has. The
+/// result holds no secret.
+pub type ReadLabel = fn(&[u8]) -> Option<Vec<u8>>;
+
 /// Where an exported configuration goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExportTo {

@@ -13,7 +13,7 @@ use tracing::debug;
 use super::Node;
 use crate::contract::config::{
     CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, ExportTo, KeepsConfig,
-    KeyChange, RestoreConfig,
+    KeyChange, ReadLabel, RestoreConfig,
 };
 use crate::contract::errors::ProposeError;
 use crate::contract::features::Feature;
@@ -140,6 +140,11 @@ impl Node {
     /// Sets how the configuration leaves this member. By default it is unchanged. Only the first call has an effect.
     pub fn export_config_with(&self, export: ExportConfig) {
         self.member.hooks.export_config.get_or_init(|| export);
+    }
+
+    /// Sets where [`Replica::label`](crate::Replica::label) comes from. Only the first call has an effect.
+    pub fn read_label_with(&self, read: ReadLabel) {
+        self.member.hooks.read_label.get_or_init(|| read);
     }
 
     /// Sets who decides the configuration of a restored group. By default it is that in the backup. Call it before the

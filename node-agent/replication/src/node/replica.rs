@@ -223,6 +223,14 @@ impl<S: State> Replica<S> {
         (exported.version > 0).then(|| stamp(Some(&exported)))
     }
 
+    /// What protects the group's data, for a copy of it that is no backup; `None` if nothing is known to.
+    #[must_use]
+    pub fn label(&self) -> Option<Vec<u8>> {
+        let newest = self.member.applied.config().borrow().newest().cloned()?;
+        let exported = self.member.exported(&newest, ExportTo::Backup)?;
+        self.member.hooks.read_label.get()?(&exported.bytes)
+    }
+
     /// Time since a quorum last responded to this member as the leader, or since it last heard from a leader or started.
     #[must_use]
     pub fn since_leader_contact(&self) -> Duration {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::contract::config::{ConfigHistory, HISTORY_BYTES_MAX, KEYS_BYTES_MAX};
+use crate::contract::config::{ConfigHistory, ConfigVersion, HISTORY_BYTES_MAX, KEYS_BYTES_MAX};
 use crate::contract::state::Frozen;
 use crate::storage::log_hash::LogHash;
 
@@ -96,6 +96,13 @@ impl StateBytes {
     #[must_use]
     pub const fn config(&self) -> &ConfigHistory {
         &self.config
+    }
+
+    /// This state with `version` as the only one of its group's configuration.
+    #[must_use]
+    pub fn with_config_version(mut self, version: ConfigVersion) -> Self {
+        self.config = ConfigHistory::new(vec![version], &[]);
+        self
     }
 
     /// Returns a reader that starts at the first byte.

@@ -118,7 +118,8 @@ impl Maintenance for EtcdService {
             .authenticator
             .confirm(&caller.grant, |grant| grant.check(Level::Admin, ""));
         confirmed.map_err(refused)?;
-        let file = base::blocking(move || contents.into_file(now_ms)).await;
+        let label = self.replica().label();
+        let file = base::blocking(move || contents.into_file(now_ms, label)).await;
         let file = file.map_err(|error| Status::internal(error.to_string()))?;
         let file = file.map_err(|error| Status::internal(error.to_string()))?;
         let (header, left) = (self.header(revision), file.bytes());

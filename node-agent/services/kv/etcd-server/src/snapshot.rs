@@ -44,6 +44,7 @@ impl SnapshotContents {
     pub(crate) fn into_file(
         mut self,
         now_ms: u64,
+        label: Option<Vec<u8>>,
     ) -> Result<SnapshotFile<impl Iterator<Item = KeyValue> + Clone>, WriteError> {
         let mut pairs = self.view.everything().pairs;
         let taken: BTreeSet<u64> = self.leases.iter().map(|lease| lease.id.cast_unsigned()).collect();
@@ -64,7 +65,7 @@ impl SnapshotContents {
         pairs.sort_by_key(|pair| pair.record.modified);
         let pairs: Arc<[Pair]> = pairs.into();
         let keys = (0..pairs.len()).map(move |place| key_value(&pairs[place]));
-        SnapshotFile::try_with_users(self.view.revision(), self.leases, keys, &users(&self.auth))
+        SnapshotFile::try_with_users(self.view.revision(), self.leases, keys, &users(&self.auth), label)
     }
 }
 
@@ -180,7 +181,7 @@ mod tests {
         let mut state = KvState::default();
         let now = LogTime { unix_ms: 0, index: 1 };
         state.apply(now, Command::Batch((1..=70_000).map(set).collect()));
-        let file = SnapshotContents::of(&state).into_file(0).unwrap();
+        let file = SnapshotContents::of(&state).into_file(0, None).unwrap();
         let file = file.collect::<Result<Vec<_>, _>>().unwrap().concat();
         let read = etcd_snapshot::Snapshot::read(io::Cursor::new(file)).unwrap();
         assert_eq!(read.keys.len(), 70_000);

@@ -56,6 +56,8 @@ pub struct Snapshot<R> {
     pub auth_enabled: bool,
     /// The users and roles, which exist whether or not authentication is enabled.
     pub users: Users,
+    /// What has protected the keys in Quorate besides those users, such as a tokens file. etcd ignores it, and keeps it.
+    pub label: Option<Bytes>,
     /// All leases in order of ID, including those without keys.
     pub leases: Vec<Lease>,
     /// The keys that exist at `revision`.
@@ -74,7 +76,7 @@ impl<R: Read + Seek> Snapshot<R> {
         let meta = Meta::find(&mut file)?;
         let has_sum = check_sum(&mut file, &meta)?;
         let mut database = Database::new(file, meta);
-        let compacted = compacted(&mut database)?;
+        let (compacted, label) = metadata(&mut database)?;
         let users = Users::read(&mut database)?;
         let leases = leases(&mut database)?;
         let (last, records) = last_records(&mut database)?;
@@ -85,6 +87,7 @@ impl<R: Read + Seek> Snapshot<R> {
             has_sum,
             auth_enabled: users.is_enabled,
             users,
+            label,
             leases,
             keys: Keys {
                 file: database.into_file(),
@@ -140,6 +143,8 @@ struct RecordLocation {
 /// Chunk size for hashing and writing.
 const CHUNK_BYTES: usize = 64 * 1024;
 const SUM_BYTES: usize = 32;
+/// The key of [`Snapshot::label`] in the bucket `meta`, where it sorts after all keys of etcd.
+const LABEL_KEY: &[u8] = b"~quorateLabel";
 
 /// Verifies the SHA-256 that etcd's `Maintenance.Snapshot` appends to the database. Returns whether there is one.
 fn check_sum(file: &mut (impl Read + Seek), meta: &Meta) -> Result<bool, Error> {
@@ -170,17 +175,20 @@ fn check_sum(file: &mut (impl Read + Seek), meta: &Meta) -> Result<bool, Error> 
     }
 }
 
-/// The compaction revision. etcd records it once when it schedules a compaction, and again when it has finished.
-fn compacted(database: &mut Database<impl Read + Seek>) -> Result<u64, Error> {
-    let mut compacted = 0;
+/// The compaction revision and the label. etcd records the revision once when it schedules a compaction, and again when it
+/// has finished.
+fn metadata(database: &mut Database<impl Read + Seek>) -> Result<(u64, Option<Bytes>), Error> {
+    let (mut compacted, mut label) = (0, None);
     let meta = database.bucket("meta")?;
     database.each(meta, |entry| {
         if matches!(&entry.key[..], b"scheduledCompactRev" | b"finishedCompactRev") {
             compacted = compacted.max(records::revision(&entry.value, entry.offset)?.main);
+        } else if entry.key == LABEL_KEY {
+            label = Some(entry.value);
         }
         Ok(())
     })?;
-    Ok(compacted)
+    Ok((compacted, label))
 }
 
 fn leases(database: &mut Database<impl Read + Seek>) -> Result<Vec<Lease>, Error> {

@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use crate::bolt::PAGE_BYTES_MAX;
 use crate::records::{KeyValueMessage, Revision};
 use crate::tree::{Entry, PAGE_BYTES, Page, Tree, Value, meta_pages};
-use crate::{CHUNK_BYTES, KeyValue, Lease, SUM_BYTES, Users, WriteError};
+use crate::{CHUNK_BYTES, KeyValue, LABEL_KEY, Lease, SUM_BYTES, Users, WriteError};
 
 /// The first page after the meta pages.
 const FIRST_PAGE: u64 = 2;
@@ -74,10 +74,10 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
         leases: impl IntoIterator<Item = Lease>,
         keys: I,
     ) -> Result<Self, WriteError> {
-        Self::try_with_users(revision, leases, keys, &Users::default())
+        Self::try_with_users(revision, leases, keys, &Users::default(), None)
     }
 
-    /// Like [`SnapshotFile::try_new`], with up to 65,535 users and as many roles.
+    /// Like [`SnapshotFile::try_new`], with up to 65,535 users and as many roles, and a [`label`](crate::Snapshot::label).
     ///
     /// # Errors
     ///
@@ -87,6 +87,7 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
         leases: impl IntoIterator<Item = Lease>,
         keys: I,
         users: &Users,
+        label: Option<Vec<u8>>,
     ) -> Result<Self, WriteError> {
         // Their buckets are single pages, which count their entries in 16 bits.
         if u16::try_from(users.users.len().max(users.roles.len())).is_err() {
@@ -111,7 +112,7 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
         for page in &mut sizes {
             page?;
         }
-        let buckets = buckets(revision, sizes.bucket(), leases.bucket(), users);
+        let buckets = buckets(revision, sizes.bucket(), leases.bucket(), users, label);
         let root = Page::leaf(sizes.end(), buckets);
         let preamble = [meta_pages(&root), lease_pages].concat();
         Ok(Self {
@@ -245,7 +246,7 @@ const fn is_compacted(revision: u64) -> bool {
 }
 
 /// All buckets of etcd 3.6 by name.
-fn buckets(revision: u64, keys: Value, leases: Value, users: &Users) -> Vec<Entry> {
+fn buckets(revision: u64, keys: Value, leases: Value, users: &Users, label: Option<Vec<u8>>) -> Vec<Entry> {
     let mut meta = Vec::new();
     if is_compacted(revision) {
         let compacted = Revision {
@@ -257,6 +258,7 @@ fn buckets(revision: u64, keys: Value, leases: Value, users: &Users) -> Vec<Entr
         meta.push(plain(b"scheduledCompactRev", compacted.encode()));
     }
     meta.push(plain(b"storageVersion", STORAGE_VERSION.to_vec()));
+    meta.extend(label.map(|label| plain(LABEL_KEY, label)));
     let empty = || Value::Inline(Vec::new());
     let [auth, roles, users] = users.buckets();
     let buckets = [
