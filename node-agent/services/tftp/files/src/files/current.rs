@@ -1,6 +1,8 @@
 //! Checks that files which a member or edge cache has read are those that its group has now.
 
-use futures::StreamExt as _;
+use bytes::Bytes;
+use futures::{StreamExt as _, TryFutureExt as _};
+use replication::{AskError, Leadership, ReplyStream};
 
 use super::cache::{NO_DIGEST, decode_part};
 use super::list::List;
@@ -10,7 +12,7 @@ use crate::path::FilePath;
 use crate::state::ContentHash;
 
 impl<G: Group> FilesOf<G> {
-    /// Checks that the group has these files with this content, and none where it is `None`. An edge cache asks its group,
+    /// Checks that the group has these files with this content, and none where it is `None`. The leader decides,
     /// so the caller must bound the wait.
     ///
     /// # Errors
@@ -31,13 +33,13 @@ impl<G: Group> FilesOf<G> {
     }
 
     async fn list_of_group(&self, prefixes: Vec<String>) -> Result<List, String> {
-        let Some(upstream) = self.inner.upstream.lock().clone() else {
-            let list = self.inner.group.is_current().then(|| self.listed(&prefixes));
-            return list.ok_or_else(|| "this member is not up to date with a leader".to_owned());
-        };
         let known = vec![NO_DIGEST];
         let request = self.marked(encode_request(&Request::List { prefixes, known }));
-        let mut replies = (upstream.ask)(request).await.map_err(|error| error.to_string())?;
+        let upstream = self.inner.upstream.lock().clone();
+        let mut replies = match upstream {
+            Some(upstream) => (upstream.ask)(request).await.map_err(|error| error.to_string())?,
+            None => self.handle_request(&request),
+        };
         let ended = "the response ended early";
         decode_listed(
             &replies
@@ -48,5 +50,15 @@ impl<G: Group> FilesOf<G> {
         )?;
         let only_bucket = decode_part(replies.next().await.ok_or(ended)?)?;
         Ok(List::from_iter(only_bucket.files))
+    }
+
+    /// The leader's response to `request`; `None` if this member leads. A follower's own state may be seconds old.
+    pub(super) fn forward_to_leader(&self, request: &[u8]) -> Option<ReplyStream> {
+        let Leadership::Follower { leader } = *self.inner.group.leadership().borrow() else {
+            return None;
+        };
+        let (files, request) = (self.clone(), Bytes::copy_from_slice(request));
+        let asked = async move { files.ask(leader.ok_or("the group has no leader")?, request).await };
+        Some(asked.map_err(AskError).try_flatten_stream().boxed())
     }
 }

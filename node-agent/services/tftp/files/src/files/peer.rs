@@ -71,7 +71,7 @@ pub(super) enum Request {
     List {
         /// Path prefixes of the files to list. Empty means all files.
         prefixes: Vec<String>,
-        /// The digest of each bucket of the cache's list.
+        /// The digest of each bucket of the cache's list. A request with a single bucket is for the leader; see `current.rs`.
         known: Vec<u64>,
     },
     /// Commit this file to the log. Only the leader accepts it.
@@ -227,7 +227,7 @@ impl<G: Group> FilesOf<G> {
         })
     }
 
-    fn handle_request(&self, request: &[u8]) -> ReplyStream {
+    pub(super) fn handle_request(&self, request: &[u8]) -> ReplyStream {
         if let Some((&partial::REQUEST_VERSION, request)) = request.split_first() {
             return self.handle_upload_request(request);
         }
@@ -243,7 +243,10 @@ impl<G: Group> FilesOf<G> {
                     .boxed()
             }
             Ok(Request::List { prefixes, known }) => {
-                self.handle_list(prefixes, known, sharing::has_rules(request))
+                let forwarded = (known.len() == 1)
+                    .then(|| self.forward_to_leader(request))
+                    .flatten();
+                forwarded.unwrap_or_else(|| self.handle_list(prefixes, known, sharing::has_rules(request)))
             }
             Ok(Request::Hold {
                 content,

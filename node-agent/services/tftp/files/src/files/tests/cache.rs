@@ -398,3 +398,15 @@ async fn files_of_a_cache_are_current_only_while_its_group_says_so() {
     assert!(!is_current("disk", Some(new)).await);
     edge.files[&1].expect_current(&[]).await.unwrap();
 }
+
+#[tokio::test]
+async fn files_of_a_follower_are_current_only_while_the_leader_says_so() {
+    let group = fixture(3).await;
+    let read = [(
+        path("disk"),
+        Some(group.put("disk", b"sda").await.unwrap().content),
+    )];
+    group.files[&2].expect_current(&read).await.unwrap();
+    group.net.fail(1, Fault::Down);
+    group.files[&2].expect_current(&read).await.unwrap_err();
+}
