@@ -344,6 +344,7 @@ impl Driver {
             StepEnd::Asked(Err(error))
                 if !error.is_transient() && matches!(self.initialization, Initialization::Asked { .. }) =>
             {
+                self.record(Initialization::Never)?;
                 return Err(error.into());
             }
             // The next poll shows whether the step took effect despite the error.

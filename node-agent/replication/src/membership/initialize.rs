@@ -37,6 +37,7 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
             let (mut backup, state) =
                 read(member.applied.clone(), member.backup_hook(), from.clone(), now).await?;
             let group_id = in_lineage_of(backup.header.group_id, group_id);
+            let config = restored_config(member, backup.state.config.clone()).await?;
             if let Some(note) = member.hooks.note_restore.get().cloned() {
                 let header = backup.header.clone();
                 let noted = blocking(move || note(group_id, &header)).await.flatten();
@@ -45,10 +46,7 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
                 })?;
             }
             backup.header.index = backup.header.next_index(now);
-            let (header, state) = (
-                &backup.header,
-                (restored_config(member, backup.state.config.clone()).await?, state),
-            );
+            let (header, state) = (&backup.header, (config, state));
             info!(
                 file = %from.file.display(),
                 from_group = %header.group_id,
