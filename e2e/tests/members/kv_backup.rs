@@ -96,9 +96,10 @@ fn a_tftp_group_says_that_its_backup_needs_an_archive() -> anyhow::Result<()> {
 #[test]
 fn closed_store_passes_a_test_restore_and_starts_no_open_local_group() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
-    let [tokens, backup, snapshot] =
-        ["tokens", "backup", "snapshot"].map(|name| dir.path().join(name).display().to_string());
+    let [tokens, backup, snapshot, other] =
+        ["tokens", "backup", "snapshot", "secret"].map(|name| dir.path().join(name).display().to_string());
     let secret = "t".repeat(32);
+    fs::write(&other, &secret)?;
     let token = serde_json::json!({"name": "app", "token": secret, "access": "admin"});
     fs::write(&tokens, serde_json::json!({"tokens": [token]}).to_string())?;
     let closed = Setup::kv()
@@ -109,11 +110,26 @@ fn closed_store_passes_a_test_restore_and_starts_no_open_local_group() -> anyhow
     group.cli(&format!("backup {backup}"))?;
     let save = ["--user", &format!("app:{secret}"), "snapshot", "save", &snapshot];
     e2e::process::run(e2e::etcd::client(&[group.kv_port()], "etcdctl", &save)?, None)?;
+    let fresh = Group::prepare(Setup::kv().group_options())?;
+    fresh.cli(&format!("restore {snapshot} --check --secret-file {other}"))?;
     for file in [&backup, &snapshot] {
-        let fresh = Group::prepare(Setup::kv().group_options())?;
         fresh.cli(&format!("restore {file} --trial"))?;
         fresh.cli_refuses(&format!("restore {file}"), "would lack service.tokensFile")?;
     }
+    // An etcd serves the keys without the tokens, so its files no longer need them.
+    let etcd = dir.path().join("etcd");
+    let to_etcd = [
+        "snapshot",
+        "restore",
+        &snapshot,
+        "--data-dir",
+        &etcd.display().to_string(),
+    ];
+    e2e::process::run(e2e::etcd::client(&[], "etcdutl", &to_etcd)?, None)?;
+    Group::start_with(GroupOptions {
+        restore: Some(etcd.join("member/snap/db")),
+        ..Setup::kv().members(1).group_options()
+    })?;
     let restored = Group::start_with(GroupOptions {
         restore: Some(snapshot.into()),
         ..closed.group_options()

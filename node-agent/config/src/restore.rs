@@ -15,7 +15,7 @@ use tracing::warn;
 
 use crate::check::first_taken;
 use crate::effective::{Effective, Part, read_own_files};
-use crate::effects::{CLIENT_CA, closing_options, restricts_access};
+use crate::effects::{closing_options, restricts_access};
 use crate::protections::{CRL, REQUIRABLE, of_machine};
 use crate::version::Version;
 
@@ -29,18 +29,17 @@ pub(super) fn export(keys: &Keys, own: &MemberConfig, bytes: &[u8], to: ExportTo
         return Some(exported);
     };
     let mut label = completed(Label::default(), &version);
-    label.required.extend(client_ca(own).options.into_keys());
+    // The group requires a new client CA or revocation list only once most members have it.
+    let options = GroupConfig::of_whole_file(own).options.into_keys();
+    label
+        .required
+        .extend(options.filter(|option| REQUIRABLE.contains(&option.as_str())));
     Some(match to {
         ExportTo::Backup if label != Label::default() => keys::with_label(&exported, &label),
         ExportTo::EdgeCache if version.has_read_rules() || !version.required.is_empty() => exported,
         _ if version.is_exported() => exported,
         _ => Vec::new(),
     })
-}
-
-/// A client CA closes a store too, but is an option of each machine.
-fn client_ca(own: &MemberConfig) -> GroupConfig {
-    GroupConfig::of_whole_file(own).only(CLIENT_CA)
 }
 
 /// A `label` with all that the decrypted `version` adds to it.
@@ -111,7 +110,7 @@ pub(super) fn restore(
     present
         .options
         .extend(of_machine.map(|option| (option, true.into())));
-    expect_closed(&label, &present)?;
+    expect_closed(&label, &present, kept.is_some())?;
     expect_free_addresses(kept.as_ref(), own, holder)?;
     if kept.is_none() && history.newest().is_some() {
         warn!(
@@ -160,8 +159,9 @@ fn close_again(latest: &mut Version, label: &Label, earlier: impl Iterator<Item 
     }
 }
 
-/// Fails if the `present` configuration would open a whole service that was closed.
-fn expect_closed(label: &Label, present: &GroupConfig) -> Result<(), String> {
+/// Fails if the `present` configuration would open a whole service that was closed. `is_archived` is whether it comes from
+/// the backup.
+fn expect_closed(label: &Label, present: &GroupConfig, is_archived: bool) -> Result<(), String> {
     let is_set = |option: &&String| match option.as_str() {
         Label::UNNAMED => restricts_access(present),
         option => present.options.contains_key(option),
@@ -171,7 +171,7 @@ fn expect_closed(label: &Label, present: &GroupConfig) -> Result<(), String> {
             "the new group would lack {}, which protected the backup's data: add it to the resource, to the options of \
              `local`, or to the members' files{}",
             base::printable(option),
-            if REQUIRABLE.contains(&option.as_str()) { "" } else { " with --restore-without-config" }
+            if is_archived && !REQUIRABLE.contains(&option.as_str()) { " with --restore-without-config" } else { "" }
         ))
     })
 }
@@ -272,11 +272,11 @@ mod tests {
         for label in [&b"\x02"[..], b"\x03`service.tokensFile`\0"] {
             let label = keys::label_of(label).unwrap();
             assert!(
-                expect_closed(&label, &GroupConfig::default())
+                expect_closed(&label, &GroupConfig::default(), false)
                     .unwrap_err()
                     .contains("would lack")
             );
-            expect_closed(&label, &closed).unwrap();
+            expect_closed(&label, &closed, false).unwrap();
         }
     }
 }

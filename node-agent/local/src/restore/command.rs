@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::anyhow;
 use cli::output;
 use keys::secret::Secret;
-use replication::Backup;
+use replication::{Backup, ConfigVersion};
 
 /// The arguments of `quorate-agent restore`.
 #[derive(Debug, clap::Args)]
@@ -24,7 +24,8 @@ pub struct Args {
 /// Restores the backup, or only verifies it.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let secret = args.secret_file.as_deref().map(Secret::read).transpose()?;
-    let verify = |backup: &Backup| match (backup.state.config().newest(), &secret) {
+    let is_whole = |newest: &&ConfigVersion| keys::has_config(&newest.bytes);
+    let verify = |backup: &Backup| match (backup.state.config().newest().filter(is_whole), &secret) {
         (None, _) => Ok(()),
         (Some(_), None) => Ok(writeln!(
             output::stderr(),

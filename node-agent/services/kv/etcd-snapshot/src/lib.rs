@@ -56,7 +56,8 @@ pub struct Snapshot<R> {
     pub auth_enabled: bool,
     /// The users and roles, which exist whether or not authentication is enabled.
     pub users: Users,
-    /// What has protected the keys in Quorate besides those users, such as a tokens file. etcd ignores it, and keeps it.
+    /// What has protected the keys in Quorate besides those users, such as a tokens file. `None` once an etcd has
+    /// restored the file, because that serves the keys without it.
     pub label: Option<Bytes>,
     /// All leases in order of ID, including those without keys.
     pub leases: Vec<Lease>,
@@ -178,7 +179,7 @@ fn check_sum(file: &mut (impl Read + Seek), meta: &Meta) -> Result<bool, Error> 
 /// The compaction revision and the label. etcd records the revision once when it schedules a compaction, and again when it
 /// has finished.
 fn metadata(database: &mut Database<impl Read + Seek>) -> Result<(u64, Option<Bytes>), Error> {
-    let (mut compacted, mut label) = (0, None);
+    let (mut compacted, mut label, mut is_of_etcd) = (0, None, false);
     let meta = database.bucket("meta")?;
     database.each(meta, |entry| {
         if matches!(&entry.key[..], b"scheduledCompactRev" | b"finishedCompactRev") {
@@ -186,9 +187,10 @@ fn metadata(database: &mut Database<impl Read + Seek>) -> Result<(u64, Option<By
         } else if entry.key == LABEL_KEY {
             label = Some(entry.value);
         }
+        is_of_etcd |= entry.key == b"consistent_index"[..];
         Ok(())
     })?;
-    Ok((compacted, label))
+    Ok((compacted, label.filter(|_| !is_of_etcd)))
 }
 
 fn leases(database: &mut Database<impl Read + Seek>) -> Result<Vec<Lease>, Error> {
