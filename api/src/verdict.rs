@@ -73,7 +73,19 @@ impl Verdict {
     /// reports of the members that it reaches.
     #[must_use]
     pub fn judge(own: &MemberReport, others: &[MemberReport], now: u64) -> Self {
-        judge::judge(own, others, now)
+        judge::judge(own, others, now, false)
+    }
+
+    /// Like [`Verdict::judge`], for a leader that knows whether its group still stores changes. Full disks do that for a
+    /// while, in the space that their logs have reserved.
+    #[must_use]
+    pub fn judge_storing(
+        own: &MemberReport,
+        others: &[MemberReport],
+        now: u64,
+        stores_changes: bool,
+    ) -> Self {
+        judge::judge(own, others, now, stores_changes)
     }
 
     /// Picks a group's verdict from its members' statuses: that of the leader, or else of the member that knows most.

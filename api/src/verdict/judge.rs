@@ -13,10 +13,10 @@ struct View<'a> {
     others: &'a [MemberReport],
 }
 
-pub(super) fn judge(own: &MemberReport, others: &[MemberReport], now: u64) -> Verdict {
+pub(super) fn judge(own: &MemberReport, others: &[MemberReport], now: u64, stores_changes: bool) -> Verdict {
     let view = View { own, others };
     if own.leads {
-        return view.as_leader(now);
+        return view.as_leader(now, stores_changes);
     }
     let Some(leader) = own
         .members
@@ -88,7 +88,7 @@ impl View<'_> {
         Verdict::of(None, 0, findings)
     }
 
-    fn as_leader(&self, now: u64) -> Verdict {
+    fn as_leader(&self, now: u64, stores_changes: bool) -> Verdict {
         let (mut findings, name) = (Vec::new(), &self.own.name);
         if !self.own.serves {
             findings
@@ -99,7 +99,7 @@ impl View<'_> {
                 .report(voter.node_id)
                 .is_some_and(|report| report.is_disk_full)
         });
-        if self.own.is_disk_full || storing.count() < self.quorum() {
+        if !stores_changes && (self.own.is_disk_full || storing.count() < self.quorum()) {
             findings.push(Reason::DiskFull.finding("full disks keep the group from storing changes"));
         }
         findings.extend(self.client_port());

@@ -204,6 +204,39 @@ fn store_that_outgrows_its_disk_runs_on_and_starts_again() {
 }
 
 #[test]
+fn store_on_a_full_disk_is_down_only_once_it_refuses_writes() -> anyhow::Result<()> {
+    let mut group = Group::prepare(Setup::kv().members(1).group_options())?;
+    let disk = Disk::small(&group.member_dir("kv-0"))?;
+    group.launch()?;
+    let value = group.scratch().join("value");
+    fs::write(&value, "v".repeat(20_000))?;
+    let url = format!("http://127.0.0.1:{}/v1/kv/key", group.kv_port());
+    let put = || anyhow::Ok(curl(&url).args(["-T"]).args([&value]).response()?.0);
+    let await_health = |health| {
+        eventually("the verdict", DEADLINE, || {
+            let verdict = group.verdict();
+            ensure!(verdict.health.name() == health, "{verdict:?}");
+            Ok(())
+        })
+    };
+    disk.fill()?;
+    await_health("degraded")?;
+    loop {
+        let verdict = group.verdict();
+        match put()? {
+            507 => break,
+            status => ensure!(
+                status < 300 && verdict.health.name() != "down",
+                "{status} {verdict:?}"
+            ),
+        }
+    }
+    await_health("down")?;
+    disk.free()?;
+    await_health("healthy")
+}
+
+#[test]
 fn machine_starts_with_a_full_disk() -> anyhow::Result<()> {
     Setup::tftp().members(1).on_idle_machines(|machines| {
         let disk = Disk::small(&machines.disk(1))?;

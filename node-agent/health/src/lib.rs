@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use keys::{KeyReport, PeerKeys};
 use member_config::{LiveConfig, Tally};
-use operator_api::config::Deployment;
+use operator_api::config::{Deployment, ServiceKind};
 use operator_api::verdict::{ContinuousStatus, Finding, GroupOrigin, MemberReport, Verdict};
 use parking_lot::Mutex;
 use replication::{Node, NodeId, ReportError, Slowness};
@@ -125,11 +125,14 @@ impl Monitor {
     }
 
     fn judge(&self, own: &MemberReport, others: &[MemberReport]) -> Verdict {
-        let mut verdict = Verdict::judge(own, others, unix_seconds());
+        let node = &self.0.observed.node;
+        // A boot server's files are outside the log, so no space is reserved for them.
+        let stores_changes =
+            own.service != Some(ServiceKind::Tftp) && node.takes_commands() && !node.are_writes_stalled();
+        let mut verdict = Verdict::judge_storing(own, others, unix_seconds(), stores_changes);
         if !own.leads {
             return verdict;
         }
-        let node = &self.0.observed.node;
         if self.0.ports.are_reads_failing() {
             verdict.add_failing_reads();
         }

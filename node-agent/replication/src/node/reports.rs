@@ -80,6 +80,14 @@ impl Node {
         is_full
     }
 
+    /// Whether this member's log takes commands. On a full disk it does until its preallocated segments refuse one.
+    #[must_use]
+    pub fn takes_commands(&self) -> bool {
+        self.member
+            .running()
+            .is_some_and(|running| running.space.takes_commands())
+    }
+
     /// Whether this member could serve clients as the leader.
     #[must_use]
     pub fn is_eligible(&self) -> bool {

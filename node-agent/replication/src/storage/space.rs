@@ -5,7 +5,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use wal::Wal;
 
@@ -58,6 +58,8 @@ pub(crate) struct DiskSpace {
     directory: Arc<Path>,
     /// Sum of all [`Reservation`]s, in bytes.
     reserved: Arc<AtomicU64>,
+    /// Whether a command has been refused since the disk became full.
+    has_refused: Arc<AtomicBool>,
 }
 
 /// Log space reserved for entries that Raft has not stored yet. Dropping it releases the space.
@@ -80,12 +82,21 @@ impl DiskSpace {
             platform,
             directory: directory.into(),
             reserved: Arc::default(),
+            has_refused: Arc::default(),
         }
     }
 
     /// Reserves log space for a command of this size; `None` if the disk is too full.
     pub(crate) fn reserve_command(&self, bytes: usize) -> Option<Reservation> {
-        self.reserve(bytes as u64 + ENTRY_OVERHEAD_BYTES, true)
+        let reservation = self.reserve(bytes as u64 + ENTRY_OVERHEAD_BYTES, true);
+        self.has_refused
+            .fetch_or(reservation.is_none(), Ordering::Relaxed);
+        reservation
+    }
+
+    /// Whether the log has taken every command since the disk became full, and has room for another.
+    pub(crate) fn takes_commands(&self) -> bool {
+        self.reserve_command(0).is_some() && !self.has_refused.load(Ordering::Relaxed)
     }
 
     /// Reserves log space for entries received from the leader; `None` if the disk is too full. Raft's own entries may
@@ -131,7 +142,9 @@ impl DiskSpace {
             return Some(full(&self.directory));
         }
         let no_snapshot = || format!("{} for the next snapshot", full(&self.directory));
-        self.snapshots.lacks_space().then(no_snapshot)
+        let alarm = self.snapshots.lacks_space().then(no_snapshot);
+        self.has_refused.fetch_and(alarm.is_some(), Ordering::Relaxed);
+        alarm
     }
 
     fn free_bytes(&self) -> u64 {
