@@ -170,12 +170,15 @@ impl<'a> Rack<'a> {
         has_cache.then_some(self.campaign.members + 1)
     }
 
-    /// The member on which the administrator works: a sound one, and if possible one that no fault has hit.
+    /// The member on which the administrator works: a sound one, and if possible one that no fault has hit. A blocked
+    /// link has two ends, and the leader may stay at one of them, so only its own machine is sure to reach it then.
     fn admin(&self) -> usize {
         let sound = self.campaign.quorum(&self.active).sound();
         let is_hit = |number: &usize| self.active.iter().any(|hit| hit.victim == *number);
+        let is_cut = self.active.iter().any(|hit| hit.fault == Fault::LinkBlocked);
+        let leads = |number| self.machines.status(number).is_ok_and(|status| status.leads());
         self.servers()
-            .min_by_key(|number| (!sound.contains(number), is_hit(number)))
+            .min_by_key(|number| (is_cut && !leads(*number), !sound.contains(number), is_hit(number)))
             .unwrap_or(1)
     }
 
