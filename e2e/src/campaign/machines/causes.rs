@@ -68,9 +68,12 @@ impl Rack<'_> {
                 self.links
                     .insert(victim, self.machines.add_wan_link(victim, SLOW_LINK)?),
             ),
-            // The machine keeps its own MTU, and no router tells it of the smaller one.
+            // The machine keeps its own MTU, and no router tells it of the smaller one. A bridge forwards a sender's
+            // unsegmented packets whatever their size, so all senders must segment.
             SmallMtu => {
-                ip(&format!("netns exec m{victim} ethtool -K eth0 tso off gso off"))?;
+                for sender in self.voters() {
+                    ip(&format!("netns exec m{sender} ethtool -K eth0 tso off gso off"))?;
+                }
                 ip(&format!("link set port{victim} mtu 1400"))?;
             }
 
