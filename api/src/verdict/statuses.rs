@@ -9,7 +9,12 @@ pub(super) fn judge(mut all: Vec<&MemberStatus>, recover: &str) -> Verdict {
     let (statuses, silent): (Vec<_>, Vec<_>) = all.into_iter().partition(|status| status.detail.is_some());
     let best = statuses.iter().max_by_key(|status| {
         let knows_leader = stated(status).is_some_and(|verdict| verdict.leader.is_some());
-        (status.leads() || knows_leader, status.term, status.leads())
+        (
+            !is_hearsay(status, &statuses),
+            status.leads() || knows_leader,
+            status.term,
+            status.leads(),
+        )
     });
     let Some(best) = best else {
         let finding = Reason::NoMemberResponds.finding("no member responds");
@@ -63,6 +68,14 @@ pub(super) fn judge(mut all: Vec<&MemberStatus>, recover: &str) -> Verdict {
         }
     }
     verdict
+}
+
+/// Whether `status` names a leader that has not reported to it, and that speaks for itself in `all`.
+fn is_hearsay(status: &MemberStatus, all: &[&MemberStatus]) -> bool {
+    stated(status).is_some_and(|verdict| {
+        let is_named = |other: &&MemberStatus| verdict.leader.as_ref() == Some(&other.name);
+        verdict.find(Reason::LeaderNotReporting).is_some() && all.iter().any(is_named)
+    })
 }
 
 fn stated(status: &MemberStatus) -> Option<&Verdict> {

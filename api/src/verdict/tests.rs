@@ -178,3 +178,24 @@ fn a_follower_repeats_its_leaders_verdict_and_judges_by_itself_without_one() {
     );
     assert!(verdict.findings[1].problem.contains("may be stale"));
 }
+
+#[test]
+fn a_member_that_does_not_lead_outweighs_one_that_only_takes_it_for_the_leader() {
+    let mut all = group(3);
+    (all[0].leads, all[0].leader_id) = (false, None);
+    let status = |report: &MemberReport| {
+        let status = serde_json::json!({
+            "service": "kv", "name": report.name, "nodeId": report.node_id, "pid": 1, "role": "follower", "term": 1,
+            "commitIndex": 1, "appliedIndex": 1, "clientAddress": "", "adminAddress": "",
+            "version": "", "serving": false, "ready": true, "firstLogIndex": 1, "lastLogIndex": 1, "snapshotIndex": 0,
+            "members": [], "serviceDetail": null, "verdict": Verdict::judge(report, &[], 0),
+        });
+        serde_json::from_value::<MemberStatus>(status).unwrap()
+    };
+    let statuses = [status(&all[0]), status(&all[1])];
+    assert_eq!(Verdict::of_statuses(&statuses, "").health, GroupHealth::Down);
+    assert_eq!(
+        Verdict::of_statuses(&statuses[1..], "").health,
+        GroupHealth::Degraded
+    );
+}
