@@ -41,7 +41,7 @@ reasons! {
     SlowDisk: Degraded, "writes and failovers that need it are slower: give it a faster disk";
     SlowLink: Degraded, "check the link and both machines' CPU load; `timing: edge` expects up to 300 ms";
     WrongClock: Degraded, "synchronize the members' clocks";
-    LinkBroken: Degraded, "open the peer port between them";
+    LinkBroken: Degraded, "open the peer port between them, and check the MTU";
     MembersDisconnected: Degraded, "";
     GossipBlocked: Degraded, "open the peer port for UDP too";
     ClientPortBlocked: Degraded, "";

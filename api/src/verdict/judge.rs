@@ -136,8 +136,8 @@ impl View<'_> {
             finding.unreachable = Some(name.clone());
             if let Some(service) = self.own.service.filter(|_| !self.own.is_pod) {
                 finding.advice = format!(
-                    "start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members \
-                     replace {name} --service {service}`"
+                    "start it, or check the firewall of its peer port and its MTU. If it is gone for good, run \
+                     `quorate-agent members replace {name} --service {service}`"
                 );
             }
             Some(finding)

@@ -52,7 +52,7 @@ pub enum Fault {
     ClientPortBlocked,
     /// Its link to the other members has a round trip of 300 ms.
     SlowLink,
-    /// Its link to the other members loses all packets over 1,400 bytes.
+    /// Its link to the other members loses the packets over 1,400 bytes that it sends, and maybe those to it.
     SmallMtu,
 
     /// The victim's disk is full.

@@ -92,6 +92,21 @@ fn leader_whose_large_packets_are_lost_hands_over_and_is_named() -> anyhow::Resu
 }
 
 #[test]
+fn follower_whose_full_sized_packets_are_lost_is_named_and_not_counted_on() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        let follower = machines.await_whole()? % 3 + 1;
+        let rule = format!("ip saddr {} meta length ge 1500", address(follower));
+        (1..=3)
+            .filter(|other| *other != follower)
+            .try_for_each(|other| machines.block(other, &rule))?;
+        await_finding(machines, "MemberUnreachable", follower)?;
+        let verdict = machines.verdict();
+        ensure!(verdict.failures_tolerated == 0, "{verdict:?}");
+        machines.write("large", &"x".repeat(4000))
+    })
+}
+
+#[test]
 fn leader_on_a_thin_link_commits_a_large_value_in_its_own_term() -> anyhow::Result<()> {
     Setup::kv().on_machines(|machines| {
         let leader = machines.await_leader()?;

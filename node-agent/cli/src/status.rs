@@ -600,8 +600,8 @@ mod tests {
         let shown = |members: &[MemberStatus]| verdicts::render(&verdicts::of_groups(members));
         expect![[r#"
             tftp is degraded: tftp-0 leads, and one more failure or restart stops the group
-              the leader has not reached tftp-1: it does not respond; start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members replace tftp-1 --service tftp`
-              the leader has not reached tftp-2: no route to host; start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members replace tftp-2 --service tftp`
+              the leader has not reached tftp-1: it does not respond; start it, or check the firewall of its peer port and its MTU. If it is gone for good, run `quorate-agent members replace tftp-1 --service tftp`
+              the leader has not reached tftp-2: no route to host; start it, or check the firewall of its peer port and its MTU. If it is gone for good, run `quorate-agent members replace tftp-2 --service tftp`
               tftp-0 needs help: UDP port 69 cannot be opened
         "#]].assert_eq(&shown(&members));
         members[0].detail.as_mut().unwrap().serving = false;

@@ -69,10 +69,18 @@ impl Rack<'_> {
                     .insert(victim, self.machines.add_wan_link(victim, SLOW_LINK)?),
             ),
             // The machine keeps its own MTU, and no router tells it of the smaller one. A bridge forwards a sender's
-            // unsegmented packets whatever their size, so all senders must segment.
+            // unsegmented packets whatever their size, so only the senders that segment lose any.
             SmallMtu => {
+                let is_mutual = random.random();
                 for sender in self.voters() {
-                    ip(&format!("netns exec m{sender} ethtool -K eth0 tso off gso off"))?;
+                    let offload = if is_mutual || sender == victim {
+                        "off"
+                    } else {
+                        "on"
+                    };
+                    ip(&format!(
+                        "netns exec m{sender} ethtool -K eth0 tso {offload} gso {offload}"
+                    ))?;
                 }
                 ip(&format!("link set port{victim} mtu 1400"))?;
             }
