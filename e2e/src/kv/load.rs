@@ -404,6 +404,8 @@ impl Client {
                 let load = &self.load;
                 load.note(&self.name, self.member, request, called, &reply, doubtful);
                 if !matches!(reply, Reply::Answer(_)) {
+                    // A client that stayed with a paused member would spend one timeout after another there.
+                    self.member = (self.member + 1) % load.kv.members();
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 return reply;
