@@ -71,7 +71,7 @@ pub(crate) async fn in_force<K: Group>(
         why = lost.iter().find_map(|lost| lost.why_held(&stored));
         own.losses = lost
             .iter()
-            .map(Lost::sentence)
+            .filter_map(|lost| lost.warning(&stored))
             .chain(without_braces(&stored))
             .collect();
     }

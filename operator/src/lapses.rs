@@ -1,12 +1,12 @@
-//! What a changed spec loses by absence, in the resource's own terms. A change that would open access in this way is held
-//! until the resource states it. Pure.
+//! What a changed spec loses by absence, in the resource's own terms. A change that would open access or delete backups in
+//! this way is held until the resource states it. Pure.
 
 use operator_api::config::Lapse;
 use operator_api::config::group::GroupConfig;
 use serde_json::Value;
 
 use crate::validate::Validated;
-use crate::validate::restrictions::{OF_RESOURCE, at};
+use crate::validate::restrictions::{OF_RESOURCE, RETENTIONS, at};
 
 /// Annotation of a resource: the fields whose absence is meant, separated by commas.
 const ANNOTATION: &str = "quorate.dev/open";
@@ -48,12 +48,17 @@ impl Lost {
             }
             Some(Self(lapse))
         });
-        // `clientTls` is among the resource's own fields.
+        let shortened = RETENTIONS.into_iter().filter(|field| {
+            let kept = |spec| at(spec, field)?.as_u64();
+            kept(after.0).is_some_and(|now| Some(now) < kept(before.0))
+        });
+        // The resource's own fields cover `clientTls` and the retention.
         let lapses = Lapse::between(before.1, after.1).into_iter();
         lapses
-            .filter(|lapse| lapse.field != "service.tls")
+            .filter(|lapse| !["service.tls", Lapse::KEEP_DAYS].contains(&lapse.field.as_str()))
             .map(Self::from)
             .chain(own)
+            .chain(shortened.map(|field| Self(Lapse::new(field, "deletes older backups", false))))
             .collect()
     }
 
@@ -75,12 +80,12 @@ impl Lost {
         Self::of((&before.0, &before.1), (&spec, &options))
     }
 
-    /// Says what happens.
-    pub(crate) fn sentence(&self) -> String {
-        self.0.to_string()
+    /// Says what happens; `None` if the resource as it is `stored` gives the field a value, so that nothing is missing.
+    pub(crate) fn warning(&self, stored: &Value) -> Option<String> {
+        (!self.0.is_stated_in(&stored["spec"])).then(|| self.0.to_string())
     }
 
-    /// Why the change is held; `None` if it opens nothing, or the resource as it is `stored` states it: by the
+    /// Why the change is held; `None` if it opens nothing and deletes no backup, or the `stored` resource states it: by the
     /// annotation, by the field's value, or by `enabled: false` in the field's section.
     pub(crate) fn why_held(&self, stored: &Value) -> Option<String> {
         let mut meant = stored["metadata"]["annotations"][ANNOTATION]
@@ -94,10 +99,10 @@ impl Lost {
         let is_stated = meant.any(|field| field == lapse.field || field == "tokens" && section == field)
             || lapse.is_stated_in(&stored["spec"])
             || stored["spec"][section]["enabled"] == false;
-        (lapse.opens && !is_stated).then(|| {
+        let is_irreversible = lapse.opens || RETENTIONS.contains(&lapse.field.as_str());
+        (is_irreversible && !is_stated).then(|| {
             format!(
-                "{}. If you mean that, add `{}` to the annotation {ANNOTATION}",
-                self.sentence(),
+                "{lapse}. If you mean that, add `{}` to the annotation {ANNOTATION}",
                 lapse.field
             )
         })

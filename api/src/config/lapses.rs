@@ -71,6 +71,9 @@ const LOSING: [(&str, &str); 9] = [
 const EFFECT: &str = "lets more clients or names past the rules";
 
 impl Lapse {
+    /// The field of the lapse that shortens the retention of continuous backup to its default.
+    pub const KEEP_DAYS: &str = "continuousBackup.keepDays";
+
     /// The lapse of a whole field.
     #[must_use]
     pub fn new(field: &str, effect: &'static str, opens: bool) -> Self {
@@ -108,6 +111,11 @@ impl Lapse {
                     });
                 }
             }
+        }
+        let default_days = Some(u64::from(super::archive::keep_days()));
+        let days = |config: &GroupConfig| config.options.get("continuousBackup")?["keepDays"].as_u64();
+        if days(current) > default_days && days(next) == default_days {
+            lapses.push(Self::new(Self::KEEP_DAYS, "deletes older backups", false));
         }
         let [before, after] = [current, next].map(|config| ReadRules::refusing_lines(config).count());
         if after < before && next.files.contains_key(MAP_FILE) && has(next, MAP_FILE) {

@@ -86,6 +86,22 @@ fn one_manifest_bootstraps_and_restores_and_an_empty_group_leaves_the_archive_al
 }
 
 #[test]
+fn spec_that_drops_its_longer_retention_is_held_until_it_states_the_default() -> anyhow::Result<()> {
+    ClusterTest::shared("retention").run(|space, _operator| {
+        space.apply(ARCHIVE)?;
+        let keeping = |keep| store(|spec| spec["backup"]["keep"] = keep);
+        KvCluster::apply(space, "saved", &keeping(json!({"last": 744})))?;
+        space.apply(&keeping(json!({})))?;
+        let stalled = space.await_status("kvcluster", "saved", ("Stalled", "True"), DEADLINE)?;
+        let message = stalled["message"].to_string();
+        assert!(message.contains("backup.keep.last is missing"), "{message}");
+        space.apply(&keeping(json!({"last": 30})))?;
+        space.await_status("kvcluster", "saved", ("Stalled", "False"), DEADLINE)?;
+        Ok(())
+    })
+}
+
+#[test]
 fn backup_that_is_stuck_or_has_a_foreign_job_is_reported_and_blocks_no_other() -> anyhow::Result<()> {
     ClusterTest::shared("stuck").run(|space, _operator| {
         space.apply(ARCHIVE)?;

@@ -239,8 +239,9 @@ impl Facts<'_> {
             // A command line that no longer has a flag states that.
             let is_of_flag =
                 self.is_local || !self.is_complete && self.writers.of(&lapse.field).contains(&Writer::Flags);
-            let ends_service = !is_of_flag && [SOURCES, ADDRESSES].contains(&lapse.field.as_str());
-            (lapse.opens || ends_service) && !lapse.is_stated_in(self.written)
+            let deletes =
+                !is_of_flag && [SOURCES, ADDRESSES, Lapse::KEEP_DAYS].contains(&lapse.field.as_str());
+            (lapse.opens || deletes) && !lapse.is_stated_in(self.written)
         });
         let undone = || {
             let mut commanded = unseen.iter().filter(|option| self.is_commanded(option));

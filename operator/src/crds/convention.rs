@@ -26,11 +26,19 @@ pub(super) fn apply(crd: &mut Value) {
         // Helm and Flux consider a resource without a status ready. With this default, they wait for the operator.
         status["default"] = json!({"observedGeneration": -1});
     }
-    if let Some(closed) =
-        schema.pointer_mut("/properties/spec/properties/admission/properties/registeredOnly")
-    {
-        // Only an explicit `false` opens a closed hub, so the API server must not write one.
-        without_defaults(closed);
+    // Only an explicit value opens a closed hub or shortens a retention, so the API server must not write one.
+    for field in [
+        "admission.registeredOnly",
+        "backup.keep",
+        "backup.continuous.keepDays",
+    ] {
+        let path = format!(
+            "/properties/spec/properties/{}",
+            field.replace('.', "/properties/")
+        );
+        if let Some(stated) = schema.pointer_mut(&path) {
+            without_defaults(stated);
+        }
     }
     if let Some(conditions) = schema.pointer_mut("/properties/status/properties/conditions/items") {
         *conditions = condition();

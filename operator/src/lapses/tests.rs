@@ -45,12 +45,11 @@ fn slips(document: &Value) -> Vec<(String, Value)> {
 fn guarantees(config: &MemberConfig) -> [BTreeSet<String>; 2] {
     let (mut refused, mut kept) = (BTreeSet::new(), BTreeSet::new());
     let mut refuses = |holds: bool, what: &str| refused.extend(holds.then(|| what.to_owned()));
-    kept.extend(
-        config
-            .continuous_backup
-            .as_ref()
-            .map(|_| "continuous backup".to_owned()),
-    );
+    let days = config
+        .continuous_backup
+        .iter()
+        .flat_map(|backup| 1..=backup.keep_days);
+    kept.extend(days.map(|day| format!("day {day} of continuous backup")));
     match &config.service {
         ServiceSettings::Kv(store) => {
             refuses(store.tokens_file.is_some(), "no token");
@@ -157,6 +156,9 @@ impl kinds::Visitor for Resources {
                     .any(|lost| lost.why_held(&json!({"spec": spec})).is_some());
                 assert_eq!(is_refused, is_held, "recreated with spec{what}");
                 let what = format!("{}: spec{what}", document["metadata"]["name"]);
+                let backups = |group: &Validated| Some(group.backup.as_ref()?.keep.last);
+                let prunes = backups(&after.1).is_some_and(|kept| Some(kept) < backups(&before.1));
+                assert!(is_held || !prunes, "{what} deletes backups");
                 self.held += check(
                     &what,
                     [&before.1.agent, &after.1.agent],
@@ -181,6 +183,14 @@ fn no_slip_in_a_resource_opens_access_or_loses_data_silently() {
         );
     }
     resources.documents.push(json!({"kind": "AdcHub", "spec": {"admission": {"registeredOnly": true, "chatClassMin": "Operator"}}}));
+    let mut longer = resources
+        .documents
+        .iter()
+        .find(|document| document["spec"]["backup"].is_object())
+        .unwrap()
+        .clone();
+    longer["spec"]["backup"]["continuous"] = json!({"keepDays": 30});
+    resources.documents.push(longer);
     kinds::each(&mut resources);
     assert!(resources.held > 10, "{}", resources.held);
 }
@@ -193,6 +203,7 @@ fn no_slip_in_a_members_file_opens_access_or_loses_data_silently() {
         // The first sample has the machine's options, and the second has every other one.
         let (mut document, every) = (read("member.json"), read("seeds.json"));
         document["continuousBackup"] = every["continuousBackup"].clone();
+        document["continuousBackup"]["keepDays"] = json!(30);
         for (name, value) in every["service"].as_object().unwrap() {
             document["service"][name] = value.clone();
         }
@@ -235,6 +246,23 @@ fn explicit_value_or_annotation_lets_a_hub_open() {
         lost.why_held(&json!({"spec": {"admission": {"registeredOnly": false}}})),
         None
     );
+}
+
+#[test]
+fn shorter_retention_is_held_unless_it_has_a_value() {
+    let spec =
+        |last: u32, days: u32| json!({"backup": {"keep": {"last": last}, "continuous": {"keepDays": days}}});
+    let options = GroupConfig::default();
+    let lost = |after: &Value| Lost::of((&spec(744, 30), &options), (after, &options));
+    let (defaults, dropped) = (spec(30, 7), json!({"spec": {"backup": {"continuous": {}}}}));
+    let shortened = lost(&defaults);
+    assert_eq!(shortened.len(), 2);
+    for one in shortened {
+        assert!(one.why_held(&dropped).is_some(), "{one:?}");
+        let stated = json!({"spec": defaults});
+        assert_eq!((one.why_held(&stated), one.warning(&stated)), (None, None));
+    }
+    assert_eq!(lost(&spec(800, 30)), []);
 }
 
 #[test]

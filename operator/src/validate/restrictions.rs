@@ -1,4 +1,4 @@
-//! The parts of a spec that restrict access. Pure.
+//! The parts of a spec that restrict access or retain backups. Pure.
 
 use operator_api::MemberConfig;
 use operator_api::config::Lapse;
@@ -37,10 +37,17 @@ pub(crate) const OF_RESOURCE: [(&str, &str, bool); 8] = [
     ("caches", "deletes the edge caches", false),
 ];
 
-/// The parts of a `spec`, and of its members' options, whose absence would open access, as JSON; `None` if it has none.
+/// The fields that say how much of the archive is kept. Absence gives them a default, which may be less.
+pub(crate) const RETENTIONS: [&str; 2] = ["backup.keep.last", "backup.continuous.keepDays"];
+
+/// The parts of a `spec`, and of its members' options, whose absence would open access or delete backups, as JSON; `None`
+/// if it has none.
 pub(super) fn of(spec: &Value, agent: &MemberConfig) -> Option<String> {
     let (mut fields, mut options) = (Value::Null, GroupConfig::of_whole_file(agent));
-    for (field, ..) in OF_RESOURCE.into_iter().filter(|(.., opens)| *opens) {
+    let opening = OF_RESOURCE
+        .into_iter()
+        .filter_map(|(field, _, opens)| opens.then_some(field));
+    for field in opening.chain(RETENTIONS) {
         if let Some(value) = at(spec, field) {
             *field
                 .split('.')

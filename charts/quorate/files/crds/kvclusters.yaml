@@ -177,7 +177,6 @@ spec:
                     description: 'Streams every change to the archive, for point-in-time recovery. `{}` turns it on. An archive on a volume must be `ReadWriteMany`. Default: off.'
                     properties:
                       keepDays:
-                        default: 7
                         description: 'For how many days every moment stays restorable, 1 to 35. Default: 7.'
                         format: int32
                         maximum: 35
@@ -192,8 +191,6 @@ spec:
                         type: integer
                     type: object
                   keep:
-                    default:
-                      last: 30
                     description: Retention of scheduled backups. Backups from a `QuorateBackup` that you created are never removed.
                     properties:
                       days:
@@ -203,7 +200,6 @@ spec:
                         minimum: 1
                         type: integer
                       last:
-                        default: 30
                         description: 'Number of backups to keep, 1 to 10000. Default: 30.'
                         format: int32
                         maximum: 10000

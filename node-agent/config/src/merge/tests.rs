@@ -275,6 +275,19 @@ fn file_without_its_service_section_drops_no_source_but_a_removed_flag_does() {
 }
 
 #[test]
+fn file_that_drops_its_longer_retention_is_held() {
+    let keeping = |days: u32| {
+        serde_json::from_value(json!({"options": {"continuousBackup": {"keepDays": days}}})).unwrap()
+    };
+    let config = keeping(30);
+    // The typed options have the default, 7, in place of an absent value.
+    for (days, expected) in [(7, "held"), (6, "edit"), (35, "edit")] {
+        let found = Group::of_files(&config).compare(Some(baseline_of(&config)), &keeping(days));
+        assert_eq!(outcome(&found), expected, "{days}");
+    }
+}
+
+#[test]
 fn files_revoke_a_restored_token_although_a_command_had_applied_them() {
     let mut group = Group::of_files(&with_tokens("ab"));
     group.commit(Writer::Apply, &[TOKENS.to_owned()].into(), &with_tokens("ab"));
