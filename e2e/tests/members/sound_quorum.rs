@@ -102,6 +102,22 @@ fn follower_whose_full_sized_packets_are_lost_is_named_and_not_counted_on() -> a
         await_finding(machines, "MemberUnreachable", follower)?;
         let verdict = machines.verdict();
         ensure!(verdict.failures_tolerated == 0, "{verdict:?}");
+        // It avoids leading, but still votes and stores entries, because its responses are short.
+        machines.await_alarm(follower, Some("MTU"))?;
+        machines.kill(machines.await_leader()?);
+        machines.write("large", &"x".repeat(4000))
+    })
+}
+
+#[test]
+fn idle_leader_that_receives_no_full_sized_packet_hands_over() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        let leader = machines.await_whole()?;
+        machines.block(leader, "meta length ge 1500")?;
+        eventually("the leader gives up", DEADLINE, || {
+            ensure!(machines.logs().contains("full-sized packets did not reach it"));
+            Ok(())
+        })?;
         machines.write("large", &"x".repeat(4000))
     })
 }

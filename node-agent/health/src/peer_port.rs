@@ -30,7 +30,7 @@ impl PeerPort {
         {
             Some(_) => health.avoid_leading(
                 HEALTH_PART,
-                "most members cannot reach its peer port: open it in the firewall",
+                "most members cannot reach its peer port: open it in the firewall, and check the MTU",
             ),
             None => health.well(HEALTH_PART),
         }

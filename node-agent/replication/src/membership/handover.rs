@@ -94,6 +94,7 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
 struct OwnNetwork {
     commits: Stall,
     calls: Stall,
+    reports: Stall,
 }
 
 impl OwnNetwork {
@@ -119,11 +120,14 @@ impl OwnNetwork {
                 .any(|(id, rank)| id == voter && rank.is_some_and(|rank| rank != Rank::Unable))
         });
         let drained = ranked.iter().map(|(id, _)| running.peers.log_drains(*id).count());
-        let progress = committed.unwrap_or(0) + drained.sum::<u64>();
+        let drained = drained.sum::<u64>();
+        let progress = committed.unwrap_or(0) + drained;
         // Heartbeats keep their own connection open at any distance, but those for forwarded requests time out.
         let is_reached = is_quorum(&members, |voter| {
             *voter == running.identity.node_id || running.delays.responds_within(*voter, ROUND_TRIP_MAX)
         });
+        // A report fills a packet, as clients' requests may. A link that carries a backlog may merely delay it.
+        let hears_quorum = is_quorum(&members, |voter| !running.peers.is_report_lost(*voter));
         let faults = [
             (
                 self.commits
@@ -133,6 +137,11 @@ impl OwnNetwork {
             (
                 self.calls.sample(interval, 0, is_replaceable && !is_reached),
                 "it responded too slowly for the other members' requests: check its network",
+            ),
+            (
+                self.reports
+                    .sample(interval, drained, is_replaceable && !hears_quorum),
+                "full-sized packets did not reach it: check its network and its MTU",
             ),
         ];
         let limit = running.delays.stretch(STUCK_MAX);

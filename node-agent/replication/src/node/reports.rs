@@ -49,12 +49,15 @@ impl Node {
             let found = running.and_then(|running| Some((running, running.node(peer)?)));
             let (running, node) = found.ok_or_else(|| unreachable(format!("node {peer} is not a member")))?;
             let limit = self.stretch(REPORT_TIMEOUT);
-            match timeout(limit, running.peers.report(peer, &node.peer_address)).await {
+            let fetched = match timeout(limit, running.peers.report(peer, &node.peer_address)).await {
                 Ok(Ok(report)) => Ok(report),
                 Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ReportError::Unsupported),
                 Ok(Err(status)) => Err(unreachable(reason(&status))),
                 Err(_) => Err(unreachable(format!("no response within {} s", limit.as_secs()))),
-            }
+            };
+            let is_lost = matches!(fetched, Err(ReportError::Unreachable(_)));
+            running.peers.note_report(peer, is_lost);
+            fetched
         })
     }
 

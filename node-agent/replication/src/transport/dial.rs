@@ -43,22 +43,30 @@ pub(crate) const UNKNOWN_NODE: NodeId = 0;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     Log,
-    /// Heartbeats, votes and health reports.
+    /// Heartbeats and votes. They are short, so they also pass a link that loses full-sized packets.
     Heartbeat,
     /// Messages and requests of services.
     Bulk,
     Snapshot,
+    /// Health reports.
+    Report,
 }
 
 impl Lane {
-    pub(crate) const ALL: [Self; 4] = [Self::Log, Self::Heartbeat, Self::Bulk, Self::Snapshot];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Log,
+        Self::Heartbeat,
+        Self::Bulk,
+        Self::Snapshot,
+        Self::Report,
+    ];
 
     /// The timeout of a keep-alive ping on this connection. On a thin link the ping queues behind the entries or the
     /// snapshot chunks that were sent before it.
     const fn keep_alive_timeout(self) -> Duration {
         match self {
             Self::Log | Self::Snapshot => SNAPSHOT_STALL,
-            Self::Heartbeat | Self::Bulk => ROUND_TRIP_MAX,
+            Self::Heartbeat | Self::Bulk | Self::Report => ROUND_TRIP_MAX,
         }
     }
 }

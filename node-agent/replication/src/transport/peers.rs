@@ -1,4 +1,4 @@
-//! Connections to the other members. Each peer has four, so that bulk data never delays a heartbeat, and a snapshot
+//! Connections to the other members. Each peer has five, so that no large message delays a heartbeat, and a snapshot
 //! never delays a service's request.
 
 use std::collections::BTreeMap;
@@ -110,6 +110,8 @@ struct PeerChannels {
     /// When the peer last sent this member's service a request.
     asked_at: Option<Instant>,
     reports: Option<Exchange<proto::Empty, Message>>,
+    /// Whether the last fetch of the peer's report has failed.
+    is_report_lost: bool,
 }
 
 impl Peers {
@@ -276,8 +278,8 @@ impl Peers {
                 self.channel(address, lane, to)
                     .map_err(|error| AskError(format!("peer {to} at {address}: {error}")))
             };
-            let [log, heartbeat, bulk, snapshot] = Lane::ALL.map(open);
-            let lanes = [log?, heartbeat?, bulk?, snapshot?];
+            let [log, heartbeat, bulk, snapshot, report] = Lane::ALL.map(open);
+            let lanes = [log?, heartbeat?, bulk?, snapshot?, report?];
             let (sender, sending) = self.sender(lanes[Lane::Bulk as usize].clone(), to);
             links.insert(
                 to,
@@ -290,6 +292,7 @@ impl Peers {
                     sending_since: Instant::now(),
                     asked_at: None,
                     reports: None,
+                    is_report_lost: false,
                 },
             );
         }
@@ -363,9 +366,8 @@ impl Peers {
 
     /// Fetches the health report of the member `to`.
     pub(crate) async fn report(&self, to: NodeId, address: &str) -> Result<Bytes, Status> {
-        // File content and snapshots use other connections, so they cannot delay the response.
         let mut client = self
-            .client(to, address, Lane::Heartbeat)
+            .client(to, address, Lane::Report)
             .map_err(|error| Status::unavailable(error.0))?;
         let swap = |open| {
             let mut links = self.links.lock();
@@ -381,6 +383,21 @@ impl Peers {
             }
             Err(status) => Err(status),
         }
+    }
+
+    /// Records whether a fetch of this peer's report has failed.
+    pub(crate) fn note_report(&self, peer: NodeId, is_lost: bool) {
+        if let Some(link) = self.links.lock().get_mut(&peer) {
+            link.is_report_lost = is_lost;
+        }
+    }
+
+    /// Whether the last fetch of this peer's report has failed.
+    pub(crate) fn is_report_lost(&self, peer: NodeId) -> bool {
+        self.links
+            .lock()
+            .get(&peer)
+            .is_some_and(|link| link.is_report_lost)
     }
 
     /// Sends a request to the service on the member `to`.
