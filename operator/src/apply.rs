@@ -7,6 +7,7 @@ pub(crate) mod certificates;
 pub(crate) mod claims;
 pub(crate) mod kv_user;
 mod password_key;
+mod selector;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -187,6 +188,9 @@ async fn apply_child(client: &Client, group: &Validated, child: &Child) -> Resul
             if child.api.kind == "ConfigMap" && refusal.code == 422 =>
         {
             Ok(version(&found))
+        }
+        (Ok(service), _) if child.api.kind == "Service" && child.body["spec"]["selector"].is_null() => {
+            selector::remove(client, &group.names.namespace, &service).await
         }
         (applied, _) => Ok(version(&applied.map_err(failed("applying"))?)),
     }

@@ -3,7 +3,7 @@
 
 use anyhow::ensure;
 use e2e::eventually;
-use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace};
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace, Operator};
 use serde_json::{Value, json};
 
 const GOOD: &str = r#"
@@ -105,5 +105,31 @@ fn orphaned_and_restored_objects_are_adopted() -> anyhow::Result<()> {
         assert!(labels["example.com/outdated"].is_null(), "{labels}");
         assert_eq!(client.key("good", "colour", None)?, "red");
         space.await_gone("quoratebackup", "good-202601010000", DEADLINE)
+    })
+}
+
+#[test]
+fn selector_added_to_the_leaders_service_is_removed_with_its_slices() -> anyhow::Result<()> {
+    ClusterTest::exclusive("selector").run(|space, operator| {
+        let good = KvCluster::apply(space, "good", GOOD)?;
+        good.await_settled()?;
+        let await_slices = |count: usize| {
+            eventually("the Service has its slices", DEADLINE, || {
+                let labelled = "--selector=kubernetes.io/service-name=good";
+                let slices = space.kubectl(&["get", "endpointslices", labelled, "--output=name"])?;
+                ensure!(slices.lines().count() == count, "{slices}");
+                Ok(())
+            })
+        };
+        drop(operator);
+        let selector = &space.get("service", "good-members")?["spec"]["selector"];
+        space.patch("service", "good", &json!({"spec": {"selector": selector}}))?;
+        await_slices(2)?;
+        let _operator = Operator::start(space)?;
+        await_slices(1)?;
+        assert!(space.get("service", "good")?["spec"]["selector"].is_null());
+        let labels = &space.get("endpoints", "good")?["metadata"]["labels"];
+        assert_eq!(labels["endpointslice.kubernetes.io/skip-mirror"], "true");
+        space.get("endpointslice", good.slice()).map(drop)
     })
 }

@@ -47,6 +47,9 @@ pub(super) fn clients(group: &Validated) -> Service {
         }),
         ..Service::default()
     };
+    if !group.serves_everywhere {
+        skip_mirroring(&mut object);
+    }
     add(object.metadata.labels.get_or_insert_default(), &shape.labels);
     if !shape.annotations.is_empty() {
         object.metadata.annotations = Some(shape.annotations.clone());
@@ -71,14 +74,26 @@ pub(super) fn caches(caches: &Validated) -> Service {
 
 /// The leader-only Service, for groups whose client Service routes to every member. It has no selector.
 pub(super) fn leader(group: &Validated) -> Service {
-    Service {
+    let mut object = Service {
         metadata: metadata(group, group.names.leader_service()),
         spec: Some(ServiceSpec {
             ports: Some(client_ports(group).collect()),
             ..families(group)
         }),
         ..Service::default()
-    }
+    };
+    skip_mirroring(&mut object);
+    object
+}
+
+/// A selector that an administrator adds leaves an Endpoints object behind, which Kubernetes would turn into EndpointSlices.
+/// That object inherits this label.
+fn skip_mirroring(service: &mut Service) {
+    let labels = service.metadata.labels.get_or_insert_default();
+    labels.insert(
+        "endpointslice.kubernetes.io/skip-mirror".to_owned(),
+        "true".to_owned(),
+    );
 }
 
 fn client_ports(group: &Validated) -> impl Iterator<Item = ServicePort> {

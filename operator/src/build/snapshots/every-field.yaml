@@ -238,6 +238,7 @@ metadata:
     app.kubernetes.io/instance: boot
     app.kubernetes.io/managed-by: quorate-operator
     app.kubernetes.io/name: quorate
+    endpointslice.kubernetes.io/skip-mirror: 'true'
     example.com/cost-center: '7'
     pool: racks
   name: boot

@@ -167,6 +167,7 @@ metadata:
     app.kubernetes.io/instance: boot
     app.kubernetes.io/managed-by: quorate-operator
     app.kubernetes.io/name: quorate
+    endpointslice.kubernetes.io/skip-mirror: 'true'
   name: boot
   namespace: racks
   ownerReferences:
