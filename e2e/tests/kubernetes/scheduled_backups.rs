@@ -91,7 +91,9 @@ fn spec_that_drops_its_longer_retention_is_held_until_it_states_the_default() ->
         space.apply(ARCHIVE)?;
         let keeping = |keep| store(|spec| spec["backup"]["keep"] = keep);
         KvCluster::apply(space, "saved", &keeping(json!({"last": 744})))?;
-        space.apply(&keeping(json!({})))?;
+        space.apply(&store(|spec| {
+            drop(spec["backup"].as_object_mut().unwrap().remove("keep"))
+        }))?;
         let stalled = space.await_status("kvcluster", "saved", ("Stalled", "True"), DEADLINE)?;
         let message = stalled["message"].to_string();
         assert!(message.contains("backup.keep.last is missing"), "{message}");
