@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use e2e::clock::DEADLINE;
 use e2e::machines::{Machines, address};
+use e2e::namespace::ip;
 use e2e::slow::slow_links;
 use e2e::{Setup, Site as _, eventually};
 use operator_api::verdict::GroupHealth;
@@ -110,8 +111,30 @@ fn follower_whose_full_sized_packets_are_lost_is_named_and_not_counted_on() -> a
 }
 
 #[test]
+fn follower_that_receives_no_jumbo_frame_avoids_leading() -> anyhow::Result<()> {
+    Setup::kv().on_idle_machines(|machines| {
+        for number in 1..=3 {
+            ip(&format!("link set port{number} mtu 9000"))?;
+            ip(&format!("-n m{number} link set eth0 mtu 9000"))?;
+        }
+        machines.start_all(1..=3)?;
+        let follower = machines.await_whole()? % 3 + 1;
+        machines.block(follower, "meta length ge 9000")?;
+        machines.await_alarm(follower, Some("MTU"))?;
+        machines.unblock(follower)?;
+        machines.await_alarm(follower, None)
+    })
+}
+
+#[test]
 fn idle_leader_that_receives_no_full_sized_packet_hands_over() -> anyhow::Result<()> {
     Setup::kv().on_machines(|machines| {
+        // The first reports still call the leader unreachable. Frozen by the fault, they would end its term by another rule.
+        eventually("all members reach each other", DEADLINE, || {
+            let verdict = machines.verdict();
+            ensure!(verdict.health == GroupHealth::Healthy, "{verdict:?}");
+            Ok(())
+        })?;
         let leader = machines.await_whole()?;
         machines.block(leader, "meta length ge 1500")?;
         eventually("the leader gives up", DEADLINE, || {

@@ -38,9 +38,6 @@ pub use origin::{Origin, RestoreRequest};
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// A member counts as unreachable after this many failed fetches in a row.
 const FAILURES_MAX: u32 = 2;
-/// A report is padded to Ethernet's MTU. A link that loses full-sized packets carries heartbeats but neither entries nor
-/// files, so it must not pass for sound just because a report is short.
-const REPORT_BYTES_MIN: usize = 1500;
 
 const STATE_FILES_HEALTH_PART: &str = "state files";
 
@@ -316,8 +313,7 @@ impl Monitor {
                 origin: observed.origin.record(&status),
                 ignores_restore: observed.origin.is_request_ignored(&status),
             };
-            let mut json = serde_json::to_vec(&report).unwrap_or_default();
-            json.resize(json.len().max(REPORT_BYTES_MIN), b' ');
+            let json = serde_json::to_vec(&report).unwrap_or_default();
             observed.node.publish_report(json.into());
             base::next_tick(REPORT_INTERVAL).await;
         }

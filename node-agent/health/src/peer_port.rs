@@ -12,7 +12,7 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(2);
 
 const HEALTH_PART: &str = "peer port";
 
-/// Makes the member ineligible while too few voters reach it.
+/// Makes the member ineligible while it exchanges reports with too few voters.
 #[derive(Debug, Default)]
 pub(super) struct PeerPort {
     blocked_since: Option<Instant>,
@@ -30,14 +30,15 @@ impl PeerPort {
         {
             Some(_) => health.avoid_leading(
                 HEALTH_PART,
-                "most members cannot reach its peer port: open it in the firewall, and check the MTU",
+                "it cannot exchange reports with most members: open the peer port in the firewall, and check the MTU",
             ),
             None => health.well(HEALTH_PART),
         }
     }
 }
 
-/// Whether the voters that reach this member are no quorum, although others respond to it.
+/// Whether the voters that exchange reports with this member are no quorum, although others run: they report, or one of
+/// them leads.
 fn is_blocked(own: &MemberReport, others: &[MemberReport]) -> bool {
     let voters = || own.members.iter().filter(|member| member.voter);
     let reports = others
@@ -51,5 +52,6 @@ fn is_blocked(own: &MemberReport, others: &[MemberReport]) -> bool {
         missing.count(),
         voters().filter(|voter| voter.unreachable.is_some()).count(),
     );
-    missing > 0 && voters().count().saturating_sub(missing + silent) <= voters().count() / 2
+    let is_follower = own.leader_id.is_some() && !own.leads;
+    (missing > 0 || is_follower) && voters().count().saturating_sub(missing + silent) <= voters().count() / 2
 }

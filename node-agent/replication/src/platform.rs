@@ -11,9 +11,11 @@ pub(crate) mod simulated;
 
 #[cfg(not(simulation))]
 pub(crate) use real::{
-    AsyncRuntime, Platform, RaftRuntime, TcpListener, TcpStream, uptime, watch_acknowledgements,
+    AsyncRuntime, Platform, RaftRuntime, TcpListener, TcpStream, segment_bytes, uptime,
+    watch_acknowledgements,
 };
 #[cfg(simulation)]
 pub(crate) use simulated::{
-    AsyncRuntime, Platform, RaftRuntime, TcpListener, TcpStream, uptime, watch_acknowledgements,
+    AsyncRuntime, Platform, RaftRuntime, TcpListener, TcpStream, segment_bytes, uptime,
+    watch_acknowledgements,
 };

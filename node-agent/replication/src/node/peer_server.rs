@@ -27,6 +27,7 @@ use crate::raft::votes::{self, Round};
 use crate::storage::snapshot::{IncomingSnapshot, Snapshot, SnapshotFile};
 use crate::storage::types::{LogId, TypeConfig, Vote, millis};
 use crate::transport::address_book::AddressSource;
+use crate::transport::incoming::Caller;
 use crate::transport::peers::{FROM, GROUP, TO};
 use crate::transport::proto::{self, Appended, peer_server};
 
@@ -51,7 +52,7 @@ impl PeerServer {
                 .and_then(|value| value.to_str().ok())
                 .unwrap_or_default()
         };
-        let note_foreign = || note_foreign_call(&self.member, text(GROUP), request.remote_addr());
+        let note_foreign = || note_foreign_call(&self.member, text(GROUP), Caller::of(request).address);
         let Some(running) = self.member.running() else {
             note_foreign();
             return Err(Status::failed_precondition(
@@ -83,7 +84,7 @@ impl PeerServer {
         let from = text(FROM)
             .parse()
             .map_err(|_| Status::invalid_argument("the caller's node id is not a number"))?;
-        if let Some(address) = request.remote_addr() {
+        if let Some(address) = Caller::of(request).address {
             running.peers.heard(from, AddressSource::Call, address.ip());
         }
         Ok((running, from))
@@ -170,12 +171,15 @@ impl PeerServer {
         Ok(Response::new(response.into()))
     }
 
-    fn own_report(&self) -> Result<proto::Message, Status> {
+    /// The report fills a packet. A link that loses full-sized packets carries heartbeats but neither entries nor files, so
+    /// it must not pass for sound just because a report is short.
+    fn own_report(&self, to: Caller) -> Result<proto::Message, Status> {
         let bytes = self.member.messages.report.borrow().clone();
         if bytes.is_empty() {
             return Err(Status::unavailable("this member is still starting"));
         }
         Ok(proto::Message {
+            padding: vec![0; to.segment_bytes.saturating_sub(bytes.len())].into(),
             bytes,
             ..proto::Message::default()
         })
@@ -428,17 +432,17 @@ impl peer_server::Peer for PeerServer {
 
     async fn report(&self, request: Request<proto::Empty>) -> Reply<proto::Message> {
         self.accept(&request)?;
-        self.own_report().map(Response::new)
+        self.own_report(Caller::of(&request)).map(Response::new)
     }
 
     type ReportsStream = ReplyStreamOf<proto::Message>;
 
     async fn reports(&self, request: Request<Streaming<proto::Empty>>) -> Reply<Self::ReportsStream> {
         self.accept(&request)?;
-        let server = self.clone();
+        let (server, caller) = (self.clone(), Caller::of(&request));
         Ok(Response::new(Box::pin(
             self.accept_each(request)
-                .map(move |asked| asked.and(server.own_report())),
+                .map(move |asked| asked.and(server.own_report(caller))),
         )))
     }
 

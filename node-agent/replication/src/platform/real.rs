@@ -94,6 +94,11 @@ pub(crate) fn watch_acknowledgements(stream: &TcpStream, limit: Duration) -> io:
     socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
 }
 
+/// The connection's maximum segment size (MSS).
+pub(crate) fn segment_bytes(stream: &TcpStream) -> Option<u32> {
+    socket2::SockRef::from(stream).tcp_mss().ok()
+}
+
 /// A link of 100 kbit/s takes under 3 s for this many bytes.
 const UNSENT_BYTES_MAX: u32 = 32 << 10;
 

@@ -174,6 +174,11 @@ pub(crate) const fn watch_acknowledgements(_: &TcpStream, _: Duration) -> io::Re
     Ok(())
 }
 
+/// The simulated network has no packets.
+pub(crate) const fn segment_bytes(_: &TcpStream) -> Option<u32> {
+    None
+}
+
 /// Counts the vote and pre-vote requests and responses in this process.
 static VOTING: AtomicU64 = AtomicU64::new(0);
 

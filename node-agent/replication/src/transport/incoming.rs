@@ -2,6 +2,7 @@
 //! so only dead peers and unrelated clients are idle. They must not exhaust the process's file descriptors.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -13,9 +14,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
-use tonic::transport::server::{Connected, TcpConnectInfo};
+use tonic::transport::server::Connected;
 
-use crate::platform::{TcpListener, TcpStream};
+use crate::platform::{TcpListener, TcpStream, segment_bytes};
 use crate::transport::tls::Certificates;
 
 /// Maximum number of open connections; further ones wait in the listen backlog. Each peer needs only a handful.
@@ -31,10 +32,28 @@ const ACCEPT_RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Timeout of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The MTU of the largest jumbo frames. Only virtual links such as loopback have more, and they lose no packet for its size.
+const MTU_MAX: u32 = 9216;
+
+/// The other end of a connection.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Caller {
+    pub(crate) address: Option<SocketAddr>,
+    /// How many bytes fill a packet to it; 0 if that is unknown or the link is virtual.
+    pub(crate) segment_bytes: usize,
+}
+
+impl Caller {
+    /// Who has sent `request`.
+    pub(crate) fn of<T>(request: &tonic::Request<T>) -> Self {
+        request.extensions().get().copied().unwrap_or_default()
+    }
+}
+
 /// One accepted connection.
 pub(crate) struct Connection {
     stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
-    from: TcpConnectInfo,
+    from: Caller,
     silence: Pin<Box<Sleep>>,
     /// The certificates that authenticated the peer, and their generation at that time.
     trusted_by: Option<(u64, Certificates)>,
@@ -81,9 +100,11 @@ async fn open(
     slot: OwnedSemaphorePermit,
     certificates: Option<Certificates>,
 ) -> io::Result<Connection> {
-    let from = TcpConnectInfo {
-        local_addr: stream.local_addr().ok(),
-        remote_addr: stream.peer_addr().ok(),
+    let from = Caller {
+        address: stream.peer_addr().ok(),
+        segment_bytes: segment_bytes(&stream)
+            .filter(|bytes| *bytes <= MTU_MAX)
+            .unwrap_or(0) as usize,
     };
     let trusted_by = certificates
         .clone()
@@ -111,10 +132,10 @@ async fn open(
 }
 
 impl Connected for Connection {
-    type ConnectInfo = TcpConnectInfo;
+    type ConnectInfo = Caller;
 
-    fn connect_info(&self) -> TcpConnectInfo {
-        self.from.clone()
+    fn connect_info(&self) -> Caller {
+        self.from
     }
 }
 
