@@ -158,7 +158,10 @@ fn check(archive: &TestArchive, service: ServiceKind, writes: &[Write], at_ms: i
                 group.get(&name).is_ok_and(|bytes| bytes == value.as_bytes())
             }
             (Some(_), Some(value), ServiceKind::Adc) => {
-                AdcUser::log_in(group.adc_port(), &AdcIdentity::new(&name).with_password(value)).is_ok()
+                // Each guess has its own CID, because the hub bans the client that sends the third wrong password.
+                let mut user = AdcIdentity::new(value).with_password(value);
+                user.nick.clone_from(&name);
+                AdcUser::log_in(group.adc_port(), &user).is_ok()
             }
             (row, value, _) => row.is_none() && value.is_none(),
         };
