@@ -31,7 +31,9 @@ pub use crate::services::tftp::sources::{FileSource, LOCAL_ROOT};
 pub use crate::services::tftp::uploads::UploadRule;
 pub use crate::services::tftp::{TftpOptions, TftpSettings};
 pub use crate::services::{Protocol, ServiceKind, ServiceSettings, Unknown};
-pub use archive::{ArchiveConfig, ArchivedBackup, ContinuousBackup, OWN_ARCHIVE_VARIABLE};
+pub use archive::{
+    ArchiveConfig, ArchivedBackup, ContinuousBackup, DEFAULT_KEEP_VARIABLE, OWN_ARCHIVE_VARIABLE,
+};
 pub use declaration::Declaration;
 pub use kubernetes::{KubernetesConfig, POD_USER, VARIABLES};
 pub use lapses::Lapse;

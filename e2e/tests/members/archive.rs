@@ -180,6 +180,22 @@ fn empty_group_neither_takes_the_archive_of_a_lost_one_nor_hides_its_backups() -
 }
 
 #[test]
+fn default_retention_of_a_restored_group_removes_no_backup_that_a_stated_one_has_kept() -> anyhow::Result<()>
+{
+    let lost = single(None)?;
+    let archive = lost.scratch().join("boot");
+    for _ in 0..31 {
+        back_up(&lost, &archive, "--keep-last=40")?;
+    }
+    let restored = single(names(&archive)?.pop().map(|newest| archive.join(newest)))?;
+    back_up(&restored, &archive, "--keep-last=30 --keep-last-is-default")?;
+    assert_eq!(names(&archive)?.len(), 32);
+    back_up(&restored, &archive, "--keep-last=30")?;
+    assert_eq!(names(&archive)?.len(), 30);
+    Ok(())
+}
+
+#[test]
 fn keys_are_rotated_and_content_goes_with_the_last_backup_of_its_key() -> anyhow::Result<()> {
     let group = single(None)?;
     let archive = group.scratch().join("boot");

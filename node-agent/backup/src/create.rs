@@ -6,7 +6,8 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use operator_api::admin::BackupDone;
-use operator_api::config::ContinuousBackup;
+use operator_api::config::{ArchiveConfig, ContinuousBackup, DEFAULT_KEEP_VARIABLE};
+use operator_api::resources::BackupKeep;
 use replication::{Backup, BackupHeader, successor_id};
 use uuid::Uuid;
 
@@ -18,6 +19,7 @@ use super::history::{BackupOrigin, History, Retention};
 use super::lock::Lock;
 use super::members::{LogEnd, SourceMembers};
 use super::names::{self, BackupName};
+use super::succession::{Limit, Succession};
 use super::{note, prune};
 
 /// The command-line options for a new backup in an archive.
@@ -34,6 +36,9 @@ pub struct CreateArgs {
     /// Do not verify the TFTP files that the archive already has. This saves traffic, but does not detect corruption.
     #[arg(long, env = "QUORATE_TRUST_CONTENT", value_parser = clap::builder::BoolishValueParser::new())]
     trust_content: bool,
+    /// The operator has passed its default as --keep-last.
+    #[arg(long, hide = true, env = DEFAULT_KEEP_VARIABLE)]
+    keep_last_is_default: bool,
     /// Only for a base backup: for how many days its predecessors must reach back.
     #[arg(skip)]
     recoverable_days: Option<u32>,
@@ -48,6 +53,7 @@ impl CreateArgs {
             recoverable_days: Some(options.keep_days),
             adopt_archive: options.adopt_archive,
             trust_content: false,
+            keep_last_is_default: false,
         }
     }
 
@@ -82,13 +88,18 @@ impl CreateArgs {
             let (header, bytes) = self.take(archive, lock, members, &name).await?;
             catalog.add(name.clone(), BackupOrigin::new(&header, archive.key()));
             catalog.save(archive).await;
-            let expired = match self.recoverable_days {
-                Some(days) => catalog.history().expired_bases(days, members.group, &name),
-                None => catalog.history().expired(self.keep, members.group, &name),
-            };
+            let history = catalog.history();
+            let (expired, succession) = self.expire(&history, members.group, &name);
+            let failed = || format!("the backup {name} was taken, but retention failed");
+            if succession != history.succession {
+                archive
+                    .put_succession(lock, &succession)
+                    .await
+                    .with_context(failed)?;
+            }
             prune::remove(archive, lock, &mut catalog, &expired)
                 .await
-                .with_context(|| format!("the backup {name} was taken, but retention failed"))?;
+                .with_context(failed)?;
             let history = catalog.history();
             let others = history
                 .entries()
@@ -109,6 +120,46 @@ impl CreateArgs {
             }))
         };
         archive.locked(write).await
+    }
+
+    /// The backups that expire after `group` took the backup `new`, and the succession that records this retention.
+    pub(super) fn expire(
+        &self,
+        history: &History,
+        group: Uuid,
+        new: &BackupName,
+    ) -> (Vec<BackupName>, Succession) {
+        let mut succession = history.succession.clone();
+        succession.forget_limits_except(&history.entries().iter().map(|entry| &entry.name).collect());
+        let expired = match (self.recoverable_days, self.keep.keep_last) {
+            (Some(value), _) => {
+                // The group's configuration stores a missing option as its default.
+                let default = ContinuousBackup::new(ArchiveConfig::default()).keep_days;
+                let limit = Limit {
+                    value,
+                    default,
+                    is_stated: value != default,
+                };
+                let bases = Vec::from_iter(history.bases_of(group).cloned());
+                succession.expire(limit, &bases, |days| history.expired_bases(days, group, new))
+            }
+            (None, Some(value)) => {
+                let default = BackupKeep::default().last.unsigned_abs();
+                let limit = Limit {
+                    value,
+                    default,
+                    is_stated: !self.keep_last_is_default,
+                };
+                let keep = |last| Retention {
+                    keep_last: Some(last),
+                    ..self.keep
+                };
+                let scheduled = Vec::from_iter(history.scheduled(group).cloned());
+                succession.expire(limit, &scheduled, |last| history.expired(keep(last), group, new))
+            }
+            (None, None) => history.expired(self.keep, group, new),
+        };
+        (expired, succession)
     }
 
     /// Writes the backup and reads it back. Returns its header, and its size with all content in bytes.

@@ -268,14 +268,15 @@ impl History {
         own.map(|entry| &entry.name).filter(|name| !name.is_given())
     }
 
+    /// The base backups of `group` and of the groups related to it through restores, oldest first.
+    pub(super) fn bases_of(&self, group: Uuid) -> impl DoubleEndedIterator<Item = &BackupName> {
+        let own = self.entries.iter().filter(move |entry| entry.is_of(group));
+        own.map(|entry| &entry.name).filter(|name| self.is_base(name))
+    }
+
     /// The base backups that no moment of the `days` before the base backup `new` needs, oldest first.
     pub(super) fn expired_bases(&self, days: u32, group: Uuid, new: &BackupName) -> Vec<BackupName> {
-        let bases = self
-            .entries
-            .iter()
-            .rev()
-            .filter(|entry| entry.is_of(group) && self.is_base(&entry.name));
-        let newest_first = Vec::from_iter(bases.map(|entry| &entry.name));
+        let newest_first = Vec::from_iter(self.bases_of(group).rev());
         let old = older_than(
             SignedDuration::from_hours(i64::from(days) * 24),
             new,

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::names::BackupName;
 
-/// The content of `timelines/succession*.json`. An archive with a single timeline needs none. Unknown fields are ignored.
+/// The content of `timelines/succession*.json`. An archive needs none while all of it is empty. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Succession {
@@ -21,6 +21,19 @@ pub(super) struct Succession {
     turns: Vec<Turn>,
     /// The backups that users named like a base backup, before the archive had a log.
     pub(super) named_by_users: BTreeSet<BackupName>,
+    /// For each backup, the last stated [`Limit`] that applied to it, if that was above the default.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    limits: BTreeMap<BackupName, u32>,
+}
+
+/// A retention: the days of continuous backup, or the number of scheduled backups.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limit {
+    pub(super) value: u32,
+    /// The value that a missing option gives.
+    pub(super) default: u32,
+    /// Whether someone has certainly chosen the value.
+    pub(super) is_stated: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +99,40 @@ impl Succession {
         });
         self.named_by_users.retain(|name| backups.contains(name));
     }
+
+    /// The backups that `limit` removes from the `subject` ones. `expired` gives those that a value removes, oldest first.
+    ///
+    /// A default removes nothing that the last stated limit keeps, because a restored group may simply lack the option.
+    pub(super) fn expire(
+        &mut self,
+        limit: Limit,
+        subject: &[BackupName],
+        expired: impl Fn(u32) -> Vec<BackupName>,
+    ) -> Vec<BackupName> {
+        let mut gone = expired(limit.value);
+        if limit.is_stated {
+            for name in subject {
+                match limit.value > limit.default {
+                    true => self.limits.insert(name.clone(), limit.value),
+                    false => self.limits.remove(name),
+                };
+            }
+        } else {
+            // Newer backups stay too: a count never reaches a kept backup if they go first.
+            let is_kept = |name| {
+                self.limits
+                    .get(name)
+                    .is_some_and(|own| !expired(*own).contains(name))
+            };
+            gone.truncate(gone.iter().position(is_kept).unwrap_or(gone.len()));
+        }
+        gone
+    }
+
+    /// Forgets the limits of all but these `backups`, which bounds their number.
+    pub(super) fn forget_limits_except(&mut self, backups: &BTreeSet<&BackupName>) {
+        self.limits.retain(|name, _| backups.contains(name));
+    }
 }
 
 #[cfg(test)]
@@ -113,11 +160,53 @@ mod tests {
         assert_eq!(order.end_before(2, second), Some(5));
     }
 
+    /// Each run takes one backup, with a stated limit or with the default of 2.
+    #[test]
+    fn default_limit_removes_no_backup_that_the_last_stated_one_keeps() {
+        const CHOICES: [Option<u32>; 4] = [None, Some(1), Some(3), Some(4)];
+        const RUNS: u8 = 7;
+        for mut draw in 0..CHOICES.len().pow(RUNS.into()) {
+            let (mut order, mut backups) = (Succession::default(), Vec::new());
+            // The day and the value of the last stated limit.
+            let (mut stated_on, mut stated) = (0, 2);
+            // Four further runs have the default.
+            for day in 1..=RUNS + 4 {
+                let choice = CHOICES[draw % CHOICES.len()];
+                draw /= CHOICES.len();
+                backups.push(name(day));
+                let limit = Limit {
+                    value: choice.unwrap_or(2),
+                    default: 2,
+                    is_stated: choice.is_some(),
+                };
+                let beyond = |last: u32| backups[..backups.len().saturating_sub(last as usize)].to_vec();
+                let gone = order.expire(limit, &backups, beyond);
+                if let Some(last) = choice {
+                    (stated_on, stated) = (day, last);
+                    assert_eq!(gone, beyond(last), "a stated limit applies at once");
+                }
+                let is_promised =
+                    |one: &BackupName| *one <= name(stated_on.max(1)) && !beyond(stated).contains(one);
+                assert!(
+                    stated < 2 || !gone.iter().any(is_promised),
+                    "{gone:?} of {backups:?}"
+                );
+                backups.retain(|one| !gone.contains(one));
+                order.forget_limits_except(&backups.iter().collect());
+            }
+            assert_eq!(backups.len(), 2, "the default applies in the end");
+            assert_eq!(order, Succession::default());
+        }
+    }
+
     #[test]
     fn stored_text() {
         let text = r#"{"turns":[{"group":"00000000-0000-0000-0000-000000000001","timeline":"00000000-0000-0000-0000-000000000002","after":["20261209T000000.000Z"],"ends":{"00000000-0000-0000-0000-000000000001":5}}],"namedByUsers":[]}"#;
         let ([group, timeline], mut order) = ([1, 2].map(Uuid::from_u128), Succession::default());
         order.begin((group, timeline), &[name(9)], [(group, 5)].into());
+        assert_eq!(serde_json::to_string(&order).unwrap(), text);
+        order.limits.insert(name(9), 30);
+        let text = text.replace("[]}", r#"[],"limits":{"20261209T000000.000Z":30}}"#);
         assert_eq!(serde_json::to_string(&order).unwrap(), text);
     }
 }

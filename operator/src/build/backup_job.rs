@@ -5,14 +5,14 @@ use k8s_openapi::api::batch::v1::{
     PodFailurePolicyOnPodConditionsPattern, PodFailurePolicyRule,
 };
 use k8s_openapi::api::core::v1::{
-    Capabilities, Container, EmptyDirVolumeSource, PodSpec, PodTemplateSpec, SecretVolumeSource,
+    Capabilities, Container, EmptyDirVolumeSource, EnvVar, PodSpec, PodTemplateSpec, SecretVolumeSource,
     SecurityContext, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::jiff::Timestamp;
 use kube::{Resource, ResourceExt};
-use operator_api::config::ArchiveConfig;
-use operator_api::resources::{BackupOptions, QuorateBackup, QuorateBackupSpec};
+use operator_api::config::{ArchiveConfig, DEFAULT_KEEP_VARIABLE};
+use operator_api::resources::{BackupKeep, BackupOptions, QuorateBackup, QuorateBackupSpec};
 
 use super::add;
 use super::stateful_set::environment;
@@ -130,7 +130,17 @@ fn pod(group: &Validated, spec: &BackupOptions, backup: &QuorateBackup, prunes: 
         arguments.push(format!("--keep-last={}", spec.keep.last));
         arguments.extend(spec.keep.days.map(|days| format!("--keep-days={days}")));
     }
-    let takes = container(group, spec, BACKUP_CONTAINER, arguments);
+    let mut takes = container(group, spec, BACKUP_CONTAINER, arguments);
+    if prunes && spec.keep.last == BackupKeep::default().last {
+        takes.env.get_or_insert_default().insert(
+            0,
+            EnvVar {
+                name: DEFAULT_KEEP_VARIABLE.to_owned(),
+                value: Some("true".to_owned()),
+                value_from: None,
+            },
+        );
+    }
     let (before, last) = if backup.spec.trial {
         let trial = ["restore".to_owned(), "--trial".to_owned()].into_iter();
         let trial = container(
@@ -370,6 +380,9 @@ mod tests {
             arguments.unwrap().last().unwrap().clone()
         };
         assert_eq!(last_argument(&usual), "--keep-last=30");
+        assert!(usual.to_string().contains(DEFAULT_KEEP_VARIABLE));
+        let stated = job(json!({}), json!({"keep": {"last": 5}}), true);
+        assert!(!stated.to_string().contains(DEFAULT_KEEP_VARIABLE));
         assert!(!usual.to_string().contains("--adopt-archive"));
         assert_eq!(last_argument(&other), "--adopt-archive");
         assert_ne!(usual["metadata"]["annotations"], other["metadata"]["annotations"]);

@@ -337,6 +337,23 @@ async fn retention_keeps_the_base_and_the_segments_that_its_first_day_needs() {
 }
 
 #[tokio::test]
+async fn default_days_remove_no_base_that_stated_ones_have_kept() {
+    let (site, mut names) = (Site::of("a b c d e f g h i j k l"), Vec::new());
+    for day in 1..=12_u8 {
+        names.push(site.base(day.into(), i64::from(day) * 86_400).await);
+    }
+    let mut history = site.history().await;
+    for (keep_days, removed) in [(7, 3), (9, 1), (7, 1), (6, 4), (7, 3)] {
+        let mut options = operator_api::config::ContinuousBackup::new(ArchiveConfig::default());
+        options.keep_days = keep_days;
+        let (expired, succession) =
+            crate::CreateArgs::of_base(&options).expire(&history, site.group, &names[11]);
+        assert_eq!(expired, names[..removed], "{keep_days}");
+        history.succession = succession;
+    }
+}
+
+#[tokio::test]
 async fn changes_are_counted_by_folder_and_show_no_values() {
     use clap::{Args, FromArgMatches};
     let keys = || (0..3112).map(|number| format!("/app/{number}"));
