@@ -2,7 +2,7 @@
 //! this way is held until the resource states it. Pure.
 
 use operator_api::config::Lapse;
-use operator_api::config::group::GroupConfig;
+use operator_api::config::group::{GroupConfig, MAP_FILE};
 use serde_json::Value;
 
 use crate::validate::Validated;
@@ -63,9 +63,13 @@ impl Lost {
     }
 
     /// What `group` has lost since a deleted resource, which has left these [restrictions](Validated::restrictions) on a volume.
-    pub(crate) fn since(former: &str, group: &Validated) -> Vec<Self> {
+    /// `map` is the content of its map file.
+    pub(crate) fn since(former: &str, group: &Validated, map: Option<&str>) -> Vec<Self> {
         let read = |text| serde_json::from_str::<(Value, GroupConfig)>(text);
-        let options = GroupConfig::of_whole_file(&group.agent);
+        let mut options = GroupConfig::of_whole_file(&group.agent);
+        if let Some(text) = map {
+            options.store(MAP_FILE, text.to_owned());
+        }
         let Ok(before) = read(former) else {
             // An earlier operator recorded only the fields' names. Any other text holds the resource too.
             let own = Lapse::between(&options, &GroupConfig::default()).into_iter();

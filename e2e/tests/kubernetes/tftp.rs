@@ -141,3 +141,27 @@ fn http_keeps_its_port_until_the_leader_speaks_https() -> anyhow::Result<()> {
         .map(drop)
     })
 }
+
+#[test]
+fn recreated_resource_with_an_emptied_map_file_waits_until_the_file_has_rules_again() -> anyhow::Result<()> {
+    ClusterTest::shared("emptied-map").run(|space, _operator| {
+        let write_map = |text: &str| {
+            let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "map"}, "data": {"rules": text}});
+            space.apply(&map.to_string())
+        };
+        let spec = json!({"replicas": 1, "drainSeconds": 0, "mapFile": {"name": "map", "key": "rules"}});
+        let boot = manifest("TftpCluster", "boot", &spec);
+        write_map("a ^secret\n")?;
+        TftpCluster::apply(space, "boot", &boot)?.await_settled()?;
+        space.kubectl(&["delete", "tftpcluster", "boot", "--cascade=foreground"])?;
+        space.await_none("statefulsets", "")?;
+
+        write_map("\n")?;
+        space.apply(&boot)?;
+        let stalled = space.await_status("tftpcluster", "boot", ("Stalled", "True"), DEADLINE)?;
+        assert!(stalled["message"].to_string().contains("add `mapFile` to the annotation"), "{stalled}");
+        assert!(space.get("statefulset", "boot").is_err());
+        write_map("a ^secret\n")?;
+        space.await_condition("tftpcluster", "boot", "Ready", DEADLINE).map(drop)
+    })
+}

@@ -68,10 +68,11 @@ pub(super) async fn reconcile<K: Group>(
             return Ok(requeue::COMPLETE);
         }
     };
-    let (mut secret, has_old_volumes) = match preflight::run(watched, context, memory, &group).await? {
-        Preflight::Passed(secret, has_old_volumes) => (secret, has_old_volumes),
-        Preflight::Blocked(again_after) => return Ok(again_after),
-    };
+    let (mut secret, has_old_volumes) =
+        match preflight::run(watched, context, memory, &group, &resource.stored_files()).await? {
+            Preflight::Passed(secret, has_old_volumes) => (secret, has_old_volumes),
+            Preflight::Blocked(again_after) => return Ok(again_after),
+        };
     let former = report::former(watched, memory);
     let observed_generation = former.as_ref().and_then(|own| own.group.observed_generation);
     if observed_generation != watched.meta().generation {

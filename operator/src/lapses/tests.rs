@@ -150,7 +150,11 @@ impl kinds::Visitor for Resources {
                 let is_held = lost
                     .iter()
                     .any(|lost| lost.why_held(&json!({"spec": spec})).is_some());
-                let since = Lost::since(before.1.restrictions.as_deref().unwrap_or_default(), &after.1);
+                let since = Lost::since(
+                    before.1.restrictions.as_deref().unwrap_or_default(),
+                    &after.1,
+                    None,
+                );
                 let is_refused = since
                     .iter()
                     .any(|lost| lost.why_held(&json!({"spec": spec})).is_some());
@@ -297,7 +301,7 @@ fn volume_that_lists_only_field_names_holds_a_resource_without_them() {
         });
         let resource: operator_api::resources::KvResource = serde_json::from_value(resource).unwrap();
         let group = validate(&resource, &Settings::default()).unwrap();
-        Lost::since("tokens", &group).len()
+        Lost::since("tokens", &group, None).len()
     };
     assert_eq!(lost(json!({"image": "agent"})), 1);
     assert_eq!(lost(json!({"image": "agent", "tokens": {}})), 0);

@@ -44,7 +44,7 @@ impl<K: Group> GroupReconciler<'_, K> {
                         object: &certificate.secret,
                         key: "ca.crt",
                     };
-                    self.read(file).await?
+                    super::live_config::read(&self.context.shared.client, self.group, file).await?
                 }
             },
         };

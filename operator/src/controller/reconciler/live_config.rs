@@ -62,7 +62,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         }
         let (mut config, mut found) = (GroupConfig::of_member(&self.group.agent, true), Ok(()));
         for file in self.resource.stored_files() {
-            if let Some(content) = self.read(file).await? {
+            if let Some(content) = read(&self.context.shared.client, self.group, file).await? {
                 config.store(file.option, content);
                 continue;
             }
@@ -164,33 +164,37 @@ impl<K: Group> GroupReconciler<'_, K> {
         }
         Ok(held)
     }
+}
 
-    /// Reads a file's text; `None` if its object or its key does not exist.
-    pub(super) async fn read(&self, file: StoredFile<'_>) -> Result<Option<String>, Apply> {
-        let (client, namespace) = (self.context.shared.client.clone(), &self.group.names.namespace);
-        let failed = |source| Apply::Api {
-            what: format!("reading {} for {}", file.object, file.option),
-            source,
-        };
-        let bytes = if file.is_secret {
-            let secret = Api::<Secret>::namespaced(client, namespace)
-                .get_opt(file.object)
-                .await
-                .map_err(failed)?;
-            secret
-                .and_then(|secret| secret.data?.remove(file.key))
-                .map(|bytes| bytes.0)
-        } else {
-            let map = Api::<ConfigMap>::namespaced(client, namespace)
-                .get_opt(file.object)
-                .await
-                .map_err(failed)?;
-            map.and_then(|map| {
-                let text = map.data.and_then(|mut data| data.remove(file.key));
-                text.map(String::into_bytes)
-                    .or_else(|| Some(map.binary_data?.remove(file.key)?.0))
-            })
-        };
-        Ok(bytes.map(|bytes| base::bytes::escape(&base::strip_bom(bytes)).into_owned()))
-    }
+/// Reads a file's text; `None` if its object or its key does not exist.
+pub(super) async fn read(
+    client: &Client,
+    group: &Validated,
+    file: StoredFile<'_>,
+) -> Result<Option<String>, Apply> {
+    let (client, namespace) = (client.clone(), &group.names.namespace);
+    let failed = |source| Apply::Api {
+        what: format!("reading {} for {}", file.object, file.option),
+        source,
+    };
+    let bytes = if file.is_secret {
+        let secret = Api::<Secret>::namespaced(client, namespace)
+            .get_opt(file.object)
+            .await
+            .map_err(failed)?;
+        secret
+            .and_then(|secret| secret.data?.remove(file.key))
+            .map(|bytes| bytes.0)
+    } else {
+        let map = Api::<ConfigMap>::namespaced(client, namespace)
+            .get_opt(file.object)
+            .await
+            .map_err(failed)?;
+        map.and_then(|map| {
+            let text = map.data.and_then(|mut data| data.remove(file.key));
+            text.map(String::into_bytes)
+                .or_else(|| Some(map.binary_data?.remove(file.key)?.0))
+        })
+    };
+    Ok(bytes.map(|bytes| base::bytes::escape(&base::strip_bom(bytes)).into_owned()))
 }

@@ -6,15 +6,17 @@ use std::time::Duration;
 use base::error_chain;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Api, Resource as _, ResourceExt as _};
+use operator_api::config::group::MAP_FILE;
 use operator_api::membership::Initialization;
 use tokio::time::Instant;
 
+use super::live_config;
 use super::report::{self, former};
 use crate::accepted;
 use crate::apply::{self, Apply};
 use crate::controller::Context;
 use crate::decoded::Decoded;
-use crate::kinds::Group;
+use crate::kinds::{Group, StoredFile};
 use crate::lapses::Lost;
 use crate::memory::{ResourceState, SECRET_FRESH_FOR, lasting};
 use crate::observe::{self, GroupSecret, now};
@@ -38,6 +40,7 @@ pub(super) async fn run<K: Group>(
     context: &Context,
     memory: &mut ResourceState,
     group: &Validated,
+    files: &[StoredFile<'_>],
 ) -> Result<Preflight, Apply> {
     let secret = match secret(resource, context, memory, group).await {
         Ok(secret) => secret,
@@ -64,7 +67,7 @@ pub(super) async fn run<K: Group>(
             source,
         })?;
         let refusal = match old_volumes::refusal(group, &old) {
-            None => opening(resource, context, group, &old).await?,
+            None => opening(resource, context, (group, files), &old).await?,
             refusal => refusal,
         };
         if let Some(why) = refusal {
@@ -80,11 +83,18 @@ pub(super) async fn run<K: Group>(
 async fn opening<K: Group>(
     resource: &Decoded<K>,
     context: &Context,
-    group: &Validated,
+    (group, files): (&Validated, &[StoredFile<'_>]),
     old: &[OldVolume],
 ) -> Result<Option<String>, Apply> {
+    let map = match files
+        .iter()
+        .find(|file| file.option == MAP_FILE && !old.is_empty())
+    {
+        Some(file) => live_config::read(&context.shared.client, group, *file).await?,
+        None => None,
+    };
     let former = old.iter().flat_map(|volume| &volume.closed_by);
-    let lost = Vec::from_iter(former.flat_map(|former| Lost::since(former, group)));
+    let lost = Vec::from_iter(former.flat_map(|former| Lost::since(former, group, map.as_deref())));
     if lost.is_empty() {
         return Ok(None);
     }
