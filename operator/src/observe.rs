@@ -211,6 +211,7 @@ pub(crate) async fn observe(
     }
     Observed {
         has_old_volumes: false,
+        may_install: false,
         zones: 0,
         pods,
         stateful_set,

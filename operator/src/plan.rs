@@ -131,6 +131,8 @@ pub(crate) struct Observed {
     pub offer: Option<Offer>,
     /// Whether volumes of a deleted resource may hold a group that the bootstrap marker does not know.
     pub has_old_volumes: bool,
+    /// Whether the group may have the order for a `BootDevice`'s installation.
+    pub may_install: bool,
     /// The number of zones with a node that could run a member; 0 if that is unknown.
     pub zones: usize,
 }

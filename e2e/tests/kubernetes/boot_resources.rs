@@ -145,6 +145,37 @@ fn installation_is_disarmed_while_its_edit_is_held_back_or_its_profile_is_gone()
 }
 
 #[test]
+fn group_hibernates_without_installations_and_gets_them_again_after_the_wake() -> anyhow::Result<()> {
+    ClusterTest::shared("asleep").run(|space, _operator| {
+        let (racks, server) = racks(space);
+        let (_, port) = server.rsplit_once(':').unwrap();
+        let is_armed = || {
+            let server = format!("{}:{port}", racks.address_of("racks-0")?);
+            anyhow::Ok(Ticket::select(&server, MACHINE)?.is_some())
+        };
+        apply(space, &sample());
+        assert!(is_armed()?);
+        racks.change(&json!({"hibernate": true}))?;
+        space.await_condition("tftpcluster", "racks", "Hibernated", DEADLINE)?;
+        space.await_none("pods", "app.kubernetes.io/name=quorate")?;
+
+        // The group wakes without the operator, so that it stays as it is in its first moment.
+        space.kubectl(&["annotate", "tftpcluster", "racks", "quorate.dev/pause=true"])?;
+        space.await_condition("tftpcluster", "racks", "Paused", DEADLINE)?;
+        space.kubectl(&["scale", "statefulset", "racks", "--replicas=1"])?;
+        space.await_condition("pod", "racks-0", "Ready", DEADLINE)?;
+        assert!(!eventually("the group serves", DEADLINE, is_armed)?);
+
+        racks.change(&json!({"hibernate": false}))?;
+        space.kubectl(&["annotate", "tftpcluster", "racks", "quorate.dev/pause-"])?;
+        eventually("the installation is armed", DEADLINE, || {
+            ensure!(is_armed()?, "it is not");
+            Ok(())
+        })
+    })
+}
+
+#[test]
 fn commands_work_in_a_pod_and_resources_leave_their_records_alone() -> anyhow::Result<()> {
     ClusterTest::shared("by-hand").run(|space, _operator| {
         let (racks, _) = racks(space);

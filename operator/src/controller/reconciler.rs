@@ -85,6 +85,7 @@ pub(super) async fn reconcile<K: Group>(
     let mut observed =
         observe::observe(&group, &context.stores, &shared.members, initialization, offer).await;
     observed.has_old_volumes = has_old_volumes;
+    observed.may_install = K::SERVICE == ServiceKind::Tftp && !context.boot.is_disarmed(&key_of(&group));
     shared.cluster.add_zones(&group, &mut observed);
     preflight::notice_refusal(context, memory, &group, &mut observed).await;
     preflight::notice_deleted_claims(context, memory, &group, &mut observed).await;
@@ -137,6 +138,13 @@ fn decide(
     let (fleet, is_stalled) = (&context.shared.fleet, former.is_some_and(kstatus::is_stalled));
     let turn = fleet.turn(&group, observed, &mut plan, templates, is_stalled);
     (group, plan, turn)
+}
+
+fn key_of(group: &Validated) -> GroupKey {
+    GroupKey {
+        namespace: group.names.namespace.clone(),
+        name: group.names.resource.clone(),
+    }
 }
 
 /// The part of a reconcile that writes to the cluster.
@@ -218,13 +226,6 @@ impl<K: Group> GroupReconciler<'_, K> {
         apply::prune_network_policies(client, self.group, memory).await
     }
 
-    fn key(&self) -> GroupKey {
-        GroupKey {
-            namespace: self.group.names.namespace.clone(),
-            name: self.group.names.resource.clone(),
-        }
-    }
-
     /// The admin port of the leader.
     fn leader(&self) -> Option<AdminEndpoint> {
         let pod = self.observed.pods.get(&self.observed.leader()?.name);
@@ -244,11 +245,12 @@ impl<K: Group> GroupReconciler<'_, K> {
                     .client(&self.leader()?, Some(token.to_owned())),
                 group_id: self.observed.leader()?.detail.as_ref()?.group_id.clone()?,
                 sets_finalizers: self.context.shared.sets_finalizers(&self.group.names.namespace),
+                hibernates: self.group.hibernates,
             })
         };
         self.context
             .boot
-            .attend(self.key(), link().filter(|_| !self.group.is_paused));
+            .attend(key_of(self.group), link().filter(|_| !self.group.is_paused));
     }
 
     /// Applies the objects of the edge caches, and deletes those of sites that were removed from the resource.

@@ -3,6 +3,8 @@
 use super::{Action, Observed, Plan, Progress};
 use crate::validate::Validated;
 
+const HIBERNATING: &str = "Hibernating";
+
 /// The plan for a hibernating group; `None` if the group does not hibernate.
 ///
 /// Also `None` while a scale-down is unfinished. The surplus members must leave first, or the group might lack a quorum
@@ -11,10 +13,19 @@ pub(super) fn next(group: &Validated, observed: &Observed) -> Option<Plan> {
     if !group.hibernates || are_members_leaving(group, observed) {
         return None;
     }
+    let running = observed.stateful_set.as_ref().map_or(0, |set| set.replicas);
+    let (pods, progress) = if observed.may_install && running > 0 && observed.leader().is_some() {
+        (
+            running,
+            Progress::Moving(HIBERNATING, "withdrawing the pending installations".to_owned()),
+        )
+    } else {
+        (0, progress(observed))
+    };
     Some(Plan {
-        pods: 0,
+        pods,
         action: Action::Nothing,
-        progress: progress(observed),
+        progress,
         upgrading: None,
     })
 }
@@ -43,5 +54,5 @@ fn progress(observed: &Observed) -> Progress {
     } else {
         return Progress::Complete;
     };
-    Progress::Moving("Hibernating", why)
+    Progress::Moving(HIBERNATING, why)
 }

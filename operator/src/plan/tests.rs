@@ -53,6 +53,7 @@ impl World {
             service,
             observed: Observed {
                 has_old_volumes: false,
+                may_install: false,
                 zones: 0,
                 pods: BTreeMap::new(),
                 stateful_set: Some(StatefulSet {

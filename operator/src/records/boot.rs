@@ -5,6 +5,7 @@ mod round;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use admin_client::AdminClient;
@@ -30,6 +31,8 @@ pub(crate) struct Link {
     pub group_id: String,
     /// See [`Shared::sets_finalizers`](crate::controller::Shared::sets_finalizers).
     pub sets_finalizers: bool,
+    /// Whether the group is about to hibernate.
+    pub hibernates: bool,
 }
 
 /// The tasks of all groups, in one namespace or in all.
@@ -43,6 +46,8 @@ pub(crate) struct BootRecords {
 struct Worker {
     /// `None` while the group must be left alone, or has no leader. Each notification starts a round.
     link: watch::Sender<Option<Link>>,
+    /// See [`BootRecords::is_disarmed`].
+    is_disarmed: Arc<AtomicBool>,
     /// Dropping it ends the task.
     _task: JoinSet<()>,
 }
@@ -86,16 +91,39 @@ impl BootRecords {
         let worker = workers.entry(key).or_insert_with_key(|key| {
             let (link, mut task) = (watch::Sender::new(None), JoinSet::new());
             let indexes = (self.profiles.clone(), self.devices.clone());
-            task.spawn(work(self.client.clone(), key.clone(), indexes, link.subscribe()));
-            Worker { link, _task: task }
+            let is_disarmed = Arc::<AtomicBool>::default();
+            task.spawn(work(
+                self.client.clone(),
+                key.clone(),
+                indexes,
+                link.subscribe(),
+                is_disarmed.clone(),
+            ));
+            Worker {
+                link,
+                is_disarmed,
+                _task: task,
+            }
         });
         let place = |link: &Option<Link>| {
-            link.as_ref()
-                .map(|link| (link.leader.address().to_owned(), link.group_id.clone()))
+            link.as_ref().map(|link| {
+                (
+                    link.leader.address().to_owned(),
+                    link.group_id.clone(),
+                    link.hibernates,
+                )
+            })
         };
         worker
             .link
             .send_if_modified(|known| place(&std::mem::replace(known, link)) != place(known));
+    }
+
+    /// Whether the task has withdrawn the installations of a group that is about to hibernate, as far as the group allows.
+    pub(crate) fn is_disarmed(&self, key: &GroupKey) -> bool {
+        self.workers()
+            .get(key)
+            .is_some_and(|worker| worker.is_disarmed.load(Ordering::Relaxed))
     }
 
     /// Ends the tasks of the groups that are gone.
@@ -113,12 +141,14 @@ async fn work(
     key: GroupKey,
     (profiles, devices): (Index<BootProfile>, Index<BootDevice>),
     mut links: watch::Receiver<Option<Link>>,
+    is_disarmed: Arc<AtomicBool>,
 ) {
     let mut memory = Memory::default();
     loop {
         let link = links.borrow_and_update().clone();
         let pause = match (link, profiles.of(&key), devices.of(&key)) {
             (Some(link), Some(mut own_profiles), Some(mut own_devices)) => {
+                is_disarmed.fetch_and(link.hibernates, Ordering::Relaxed);
                 if own_profiles.deleted.len() + own_devices.deleted.len() > 0 {
                     let created = creation_of(&client, &key).await;
                     end_foreign_deletions(&client, &profiles, &mut own_profiles, &created).await;
@@ -134,6 +164,7 @@ async fn work(
                     .run((&profiles, own_profiles), (&devices, own_devices))
                     .await
                     .map_err(|error| error_chain(&error));
+                is_disarmed.store(link.hibernates && outcome != Ok(true), Ordering::Relaxed);
                 profiles.note(&key, outcome.clone().map(drop));
                 devices.note(&key, outcome.clone().map(drop));
                 match outcome {

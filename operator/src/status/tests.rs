@@ -48,6 +48,7 @@ fn observed() -> Observed {
     };
     Observed {
         has_old_volumes: false,
+        may_install: false,
         zones: 0,
         pods: BTreeMap::from([("boot-0".to_owned(), pod)]),
         stateful_set: None,

@@ -42,7 +42,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         (leader, token): (&AdminEndpoint, &str),
         memory: &mut ResourceState,
     ) -> Result<(), Apply> {
-        let (index, key) = (&self.context.users, self.key());
+        let (index, key) = (&self.context.users, super::key_of(self.group));
         let (mut resources, deleted) = index
             .of(&key)
             .map(|listed| (listed.wanted, listed.deleted))

@@ -108,14 +108,18 @@ impl<'a> Round<'a> {
                 .map(|_| Request::ReleaseDevice(name))
         };
         // A record whose resource is merely absent stays, as after a restore. But no installation starts without its order.
+        // A group that wakes serves before it hears of a cancellation, so it hibernates without orders.
         let wanted = BTreeSet::from_iter(devices.wanted.iter().map(|device| device.name_any()));
         let unordered = known
             .values()
-            .filter(|record| is_armed(record) && !wanted.contains(&record.name));
+            .filter(|record| is_armed(record) && (self.link.hibernates || !wanted.contains(&record.name)));
         let unordered =
             Vec::from_iter(unordered.map(|record| (Request::ReleaseDevice(record.name.clone()), None)));
         if self.delete(device_index, devices.deleted, release).await? || self.send(unordered).await? {
             return Ok(true);
+        }
+        if self.link.hibernates {
+            return Ok(false);
         }
         if self.link.sets_finalizers {
             add_finalizers(self.client, &profiles.wanted).await;
