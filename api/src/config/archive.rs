@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 /// because an older member would refuse that.
 pub const OWN_ARCHIVE_VARIABLE: &str = "QUORATE_OWN_ARCHIVE";
 
-/// The environment variable that tells a backup Job that its `--keep-last` is the default, which the resource may not state. It is
-/// no flag, because an older agent would refuse that.
-pub const DEFAULT_KEEP_VARIABLE: &str = "QUORATE_KEEP_LAST_IS_DEFAULT";
+/// The environment variable that tells a backup Job which `--keep-last` a resource has if it states none. It is no flag, because
+/// an older agent would refuse that.
+pub const DEFAULT_KEEP_VARIABLE: &str = "QUORATE_DEFAULT_KEEP_LAST";
 
 /// A group's backup archive: a directory or an S3 prefix. Each group has its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

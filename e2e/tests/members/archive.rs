@@ -184,14 +184,14 @@ fn default_retention_of_a_restored_group_removes_no_backup_that_a_stated_one_has
 {
     let lost = single(None)?;
     let archive = lost.scratch().join("boot");
-    for _ in 0..31 {
-        back_up(&lost, &archive, "--keep-last=40")?;
+    for _ in 0..15 {
+        back_up(&lost, &archive, "--keep-days=90")?;
     }
     let restored = single(names(&archive)?.pop().map(|newest| archive.join(newest)))?;
-    back_up(&restored, &archive, "--keep-last=30 --keep-last-is-default")?;
-    assert_eq!(names(&archive)?.len(), 32);
-    back_up(&restored, &archive, "--keep-last=30")?;
-    assert_eq!(names(&archive)?.len(), 30);
+    back_up(&restored, &archive, "--keep-last=14 --default-keep-last=14")?;
+    assert_eq!(names(&archive)?.len(), 16);
+    back_up(&restored, &archive, "--keep-last=15 --default-keep-last=14")?;
+    assert_eq!(names(&archive)?.len(), 15);
     Ok(())
 }
 

@@ -187,6 +187,22 @@ fn lost_archive_is_reported_and_gets_a_new_base_backup() -> anyhow::Result<()> {
 }
 
 #[test]
+fn raised_keep_days_reach_the_archive_before_the_next_base_backup() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Kv)?;
+    let mut config = json!({"continuousBackup": archive.continuous_backup(), "service": {"kind": "kv"}});
+    config["continuousBackup"]["keepDays"] = 30.into();
+    group.cli_with_file("config apply", &config)?;
+    eventually("the archive records the retention", DEADLINE, || {
+        let succession = fs::read_to_string(archive.files().join("timelines/succession.json"))?;
+        ensure!(
+            succession.replace(' ', "").contains(r#""keepDays":30"#),
+            "{succession}"
+        );
+        Ok(())
+    })
+}
+
+#[test]
 fn idle_group_uploads_nothing_for_its_write_probe() -> anyhow::Result<()> {
     let (archive, group) = archived(ServiceKind::Tftp)?;
     group.put("menu", b"text")?;

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use operator_api::admin::BackupDone;
 use operator_api::config::{ArchiveConfig, ContinuousBackup, DEFAULT_KEEP_VARIABLE};
-use operator_api::resources::BackupKeep;
 use replication::{Backup, BackupHeader, successor_id};
 use uuid::Uuid;
 
@@ -19,8 +18,11 @@ use super::history::{BackupOrigin, History, Retention};
 use super::lock::Lock;
 use super::members::{LogEnd, SourceMembers};
 use super::names::{self, BackupName};
-use super::succession::{Limit, Succession};
+use super::succession::Succession;
 use super::{note, prune};
+
+/// The lowest default of `--keep-last`, which is that of the Debian package's timer.
+const DEFAULT_KEEP_LAST_MIN: u32 = 14;
 
 /// The command-line options for a new backup in an archive.
 #[derive(Debug, clap::Args)]
@@ -36,9 +38,9 @@ pub struct CreateArgs {
     /// Do not verify the TFTP files that the archive already has. This saves traffic, but does not detect corruption.
     #[arg(long, env = "QUORATE_TRUST_CONTENT", value_parser = clap::builder::BoolishValueParser::new())]
     trust_content: bool,
-    /// The operator has passed its default as --keep-last.
+    /// The --keep-last that the operator or the timer passes if the user has stated none.
     #[arg(long, hide = true, env = DEFAULT_KEEP_VARIABLE)]
-    keep_last_is_default: bool,
+    default_keep_last: Option<u32>,
     /// Only for a base backup: for how many days its predecessors must reach back.
     #[arg(skip)]
     recoverable_days: Option<u32>,
@@ -53,7 +55,7 @@ impl CreateArgs {
             recoverable_days: Some(options.keep_days),
             adopt_archive: options.adopt_archive,
             trust_content: false,
-            keep_last_is_default: false,
+            default_keep_last: None,
         }
     }
 
@@ -88,15 +90,11 @@ impl CreateArgs {
             let (header, bytes) = self.take(archive, lock, members, &name).await?;
             catalog.add(name.clone(), BackupOrigin::new(&header, archive.key()));
             catalog.save(archive).await;
-            let history = catalog.history();
-            let (expired, succession) = self.expire(&history, members.group, &name);
+            let expired = self.expired(&catalog.history(), members.group, &name);
             let failed = || format!("the backup {name} was taken, but retention failed");
-            if succession != history.succession {
-                archive
-                    .put_succession(lock, &succession)
-                    .await
-                    .with_context(failed)?;
-            }
+            self.record_retention(archive, lock, &catalog.history(), members.group)
+                .await
+                .with_context(failed)?;
             prune::remove(archive, lock, &mut catalog, &expired)
                 .await
                 .with_context(failed)?;
@@ -122,44 +120,58 @@ impl CreateArgs {
         archive.locked(write).await
     }
 
-    /// The backups that expire after `group` took the backup `new`, and the succession that records this retention.
-    pub(super) fn expire(
+    fn retention(&self) -> Retention {
+        Retention {
+            keep_days: self.recoverable_days.or(self.keep.keep_days),
+            ..self.keep
+        }
+    }
+
+    /// The archive's succession, with this retention for the backups of `group` if a user has certainly stated it.
+    pub(super) fn succession(&self, history: &History, group: Uuid) -> Succession {
+        let (mut succession, keep) = (history.succession.clone(), self.retention());
+        succession.forget_limits_except(&history.entries().iter().map(|entry| &entry.name).collect());
+        // The group's configuration stores a missing option as its default.
+        let default_days = ContinuousBackup::new(ArchiveConfig::default()).keep_days;
+        let is_default = keep == Retention::default()
+            || keep
+                .keep_last
+                .is_some_and(|last| Some(last) == self.default_keep_last);
+        match self.recoverable_days {
+            Some(days) if days != default_days => {
+                succession.state((days > default_days).then_some(keep), history.bases_of(group));
+            }
+            None if !is_default => {
+                let may_keep_more = keep.keep_last.is_none_or(|last| last > DEFAULT_KEEP_LAST_MIN);
+                succession.state(may_keep_more.then_some(keep), history.scheduled(group));
+            }
+            _ => {}
+        }
+        succession
+    }
+
+    /// Writes [`Self::succession`], if the archive has another.
+    pub(super) async fn record_retention(
         &self,
+        archive: &Archive,
+        lock: &Lock,
         history: &History,
         group: Uuid,
-        new: &BackupName,
-    ) -> (Vec<BackupName>, Succession) {
-        let mut succession = history.succession.clone();
-        succession.forget_limits_except(&history.entries().iter().map(|entry| &entry.name).collect());
-        let expired = match (self.recoverable_days, self.keep.keep_last) {
-            (Some(value), _) => {
-                // The group's configuration stores a missing option as its default.
-                let default = ContinuousBackup::new(ArchiveConfig::default()).keep_days;
-                let limit = Limit {
-                    value,
-                    default,
-                    is_stated: value != default,
-                };
-                let bases = Vec::from_iter(history.bases_of(group).cloned());
-                succession.expire(limit, &bases, |days| history.expired_bases(days, group, new))
-            }
-            (None, Some(value)) => {
-                let default = BackupKeep::default().last.unsigned_abs();
-                let limit = Limit {
-                    value,
-                    default,
-                    is_stated: !self.keep_last_is_default,
-                };
-                let keep = |last| Retention {
-                    keep_last: Some(last),
-                    ..self.keep
-                };
-                let scheduled = Vec::from_iter(history.scheduled(group).cloned());
-                succession.expire(limit, &scheduled, |last| history.expired(keep(last), group, new))
-            }
-            (None, None) => history.expired(self.keep, group, new),
+    ) -> anyhow::Result<()> {
+        let succession = self.succession(history, group);
+        if succession != history.succession {
+            archive.put_succession(lock, &succession).await?;
+        }
+        Ok(())
+    }
+
+    /// The backups that expire after `group` took the backup `new`.
+    pub(super) fn expired(&self, history: &History, group: Uuid, new: &BackupName) -> Vec<BackupName> {
+        let expired = |keep: Retention| match self.recoverable_days.and(keep.keep_days) {
+            Some(days) => history.expired_bases(days, group, new),
+            None => history.expired(keep, group, new),
         };
-        (expired, succession)
+        self.succession(history, group).expire(self.retention(), expired)
     }
 
     /// Writes the backup and reads it back. Returns its header, and its size with all content in bytes.

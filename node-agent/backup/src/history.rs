@@ -58,7 +58,8 @@ pub(super) struct History {
 }
 
 /// The retention policy. The new backup, named backups and backups of other groups are always kept.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Retention {
     /// Keep at most this many backups, and remove the oldest. Named backups are always kept.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]

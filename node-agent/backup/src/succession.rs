@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::history::Retention;
 use super::names::BackupName;
 
 /// The content of `timelines/succession*.json`. An archive needs none while all of it is empty. Unknown fields are ignored.
@@ -21,19 +22,9 @@ pub(super) struct Succession {
     turns: Vec<Turn>,
     /// The backups that users named like a base backup, before the archive had a log.
     pub(super) named_by_users: BTreeSet<BackupName>,
-    /// For each backup, the last stated [`Limit`] that applied to it, if that was above the default.
+    /// For each backup, the last stated retention that applied to it, if that may keep more than a default.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    limits: BTreeMap<BackupName, u32>,
-}
-
-/// A retention: the days of continuous backup, or the number of scheduled backups.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Limit {
-    pub(super) value: u32,
-    /// The value that a missing option gives.
-    pub(super) default: u32,
-    /// Whether someone has certainly chosen the value.
-    pub(super) is_stated: bool,
+    limits: BTreeMap<BackupName, Retention>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,32 +91,35 @@ impl Succession {
         self.named_by_users.retain(|name| backups.contains(name));
     }
 
-    /// The backups that `limit` removes from the `subject` ones. `expired` gives those that a value removes, oldest first.
-    ///
-    /// A default removes nothing that the last stated limit keeps, because a restored group may simply lack the option.
-    pub(super) fn expire(
+    /// Records the stated retention of these `backups`; `None` if it keeps no more than a default.
+    pub(super) fn state<'a>(
         &mut self,
-        limit: Limit,
-        subject: &[BackupName],
-        expired: impl Fn(u32) -> Vec<BackupName>,
-    ) -> Vec<BackupName> {
-        let mut gone = expired(limit.value);
-        if limit.is_stated {
-            for name in subject {
-                match limit.value > limit.default {
-                    true => self.limits.insert(name.clone(), limit.value),
-                    false => self.limits.remove(name),
-                };
-            }
-        } else {
-            // Newer backups stay too: a count never reaches a kept backup if they go first.
-            let is_kept = |name| {
-                self.limits
-                    .get(name)
-                    .is_some_and(|own| !expired(*own).contains(name))
+        keep: Option<Retention>,
+        backups: impl Iterator<Item = &'a BackupName>,
+    ) {
+        for name in backups {
+            match keep {
+                Some(keep) => self.limits.insert(name.clone(), keep),
+                None => self.limits.remove(name),
             };
-            gone.truncate(gone.iter().position(is_kept).unwrap_or(gone.len()));
         }
+    }
+
+    /// The backups that the retention `keep` removes. `expired` gives those that any one would remove, oldest first.
+    ///
+    /// A default removes nothing that the last stated retention keeps, because a restored group may simply lack the option.
+    pub(super) fn expire(
+        &self,
+        keep: Retention,
+        expired: impl Fn(Retention) -> Vec<BackupName>,
+    ) -> Vec<BackupName> {
+        let mut gone = expired(keep);
+        let is_kept = |name| {
+            let stated = self.limits.get(name).filter(|own| **own != keep);
+            stated.is_some_and(|own| !expired(*own).contains(name))
+        };
+        // Newer backups stay too: a count never reaches a kept backup if they go first.
+        gone.truncate(gone.iter().position(is_kept).unwrap_or(gone.len()));
         gone
     }
 
@@ -174,13 +168,15 @@ mod tests {
                 let choice = CHOICES[draw % CHOICES.len()];
                 draw /= CHOICES.len();
                 backups.push(name(day));
-                let limit = Limit {
-                    value: choice.unwrap_or(2),
-                    default: 2,
-                    is_stated: choice.is_some(),
+                let keep = |last| Retention {
+                    keep_last: Some(last),
+                    keep_days: None,
                 };
+                if let Some(last) = choice {
+                    order.state((last > 2).then(|| keep(last)), backups.iter());
+                }
                 let beyond = |last: u32| backups[..backups.len().saturating_sub(last as usize)].to_vec();
-                let gone = order.expire(limit, &backups, beyond);
+                let gone = order.expire(keep(choice.unwrap_or(2)), |own| beyond(own.keep_last.unwrap()));
                 if let Some(last) = choice {
                     (stated_on, stated) = (day, last);
                     assert_eq!(gone, beyond(last), "a stated limit applies at once");
@@ -205,8 +201,17 @@ mod tests {
         let ([group, timeline], mut order) = ([1, 2].map(Uuid::from_u128), Succession::default());
         order.begin((group, timeline), &[name(9)], [(group, 5)].into());
         assert_eq!(serde_json::to_string(&order).unwrap(), text);
-        order.limits.insert(name(9), 30);
-        let text = text.replace("[]}", r#"[],"limits":{"20261209T000000.000Z":30}}"#);
+        order.limits.insert(
+            name(9),
+            Retention {
+                keep_last: None,
+                keep_days: Some(30),
+            },
+        );
+        let text = text.replace(
+            "[]}",
+            r#"[],"limits":{"20261209T000000.000Z":{"keepLast":null,"keepDays":30}}}"#,
+        );
         assert_eq!(serde_json::to_string(&order).unwrap(), text);
     }
 }

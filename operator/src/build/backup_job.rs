@@ -131,12 +131,12 @@ fn pod(group: &Validated, spec: &BackupOptions, backup: &QuorateBackup, prunes: 
         arguments.extend(spec.keep.days.map(|days| format!("--keep-days={days}")));
     }
     let mut takes = container(group, spec, BACKUP_CONTAINER, arguments);
-    if prunes && spec.keep.last == BackupKeep::default().last {
+    if prunes {
         takes.env.get_or_insert_default().insert(
             0,
             EnvVar {
                 name: DEFAULT_KEEP_VARIABLE.to_owned(),
-                value: Some("true".to_owned()),
+                value: Some(BackupKeep::default().last.to_string()),
                 value_from: None,
             },
         );
@@ -380,9 +380,8 @@ mod tests {
             arguments.unwrap().last().unwrap().clone()
         };
         assert_eq!(last_argument(&usual), "--keep-last=30");
-        assert!(usual.to_string().contains(DEFAULT_KEEP_VARIABLE));
-        let stated = job(json!({}), json!({"keep": {"last": 5}}), true);
-        assert!(!stated.to_string().contains(DEFAULT_KEEP_VARIABLE));
+        let default = json!({"name": DEFAULT_KEEP_VARIABLE, "value": "30"});
+        assert!(usual.to_string().contains(&default.to_string()));
         assert!(!usual.to_string().contains("--adopt-archive"));
         assert_eq!(last_argument(&other), "--adopt-archive");
         assert_ne!(usual["metadata"]["annotations"], other["metadata"]["annotations"]);

@@ -346,10 +346,13 @@ async fn default_days_remove_no_base_that_stated_ones_have_kept() {
     for (keep_days, removed) in [(7, 3), (9, 1), (7, 1), (6, 4), (7, 3)] {
         let mut options = operator_api::config::ContinuousBackup::new(ArchiveConfig::default());
         options.keep_days = keep_days;
-        let (expired, succession) =
-            crate::CreateArgs::of_base(&options).expire(&history, site.group, &names[11]);
-        assert_eq!(expired, names[..removed], "{keep_days}");
-        history.succession = succession;
+        let base = crate::CreateArgs::of_base(&options);
+        assert_eq!(
+            base.expired(&history, site.group, &names[11]),
+            names[..removed],
+            "{keep_days}"
+        );
+        history.succession = base.succession(&history, site.group);
     }
 }
 

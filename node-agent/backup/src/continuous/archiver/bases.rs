@@ -15,6 +15,7 @@ use crate::continuous::recovery::Recovery;
 use crate::continuous::timeline::{RecoveryTarget, periods};
 use crate::create::CreateArgs;
 use crate::history::{History, Unreadable};
+use crate::lock::Lock;
 use crate::members::SourceMembers;
 
 impl Session {
@@ -69,7 +70,21 @@ impl Session {
             "the archive's newest backup is of another group or timeline ({chosen}), which a restore may choose: stop one of \
              the two groups, and back up the other to this archive"
         );
-        recovery.expect_one_current().await
+        recovery.expect_one_current().await?;
+        self.record_retention(&archive, &history).await
+    }
+
+    /// Records a changed `keepDays` now, because the group may be lost before its next base backup.
+    async fn record_retention(&self, archive: &Archive, history: &History) -> anyhow::Result<()> {
+        let (base, group) = (CreateArgs::of_base(&self.of.options), self.of.member.group);
+        if base.succession(history, group) == history.succession {
+            return Ok(());
+        }
+        let write = async |lock: &Lock| {
+            let history = Catalog::read(archive).await?.history();
+            base.record_retention(archive, lock, &history, group).await
+        };
+        archive.locked(write).await
     }
 
     async fn take_base(&self, archive: &Archive) -> anyhow::Result<()> {
