@@ -86,6 +86,8 @@ pub(crate) struct ResourceState {
     pub progress: Since<Progress>,
     /// Whether any of the group's pods are missing, and since when.
     pub are_pods_missing: Since<bool>,
+    /// Whether hibernation waits for the withdrawal of installations, and since when.
+    pub withdraws: Since<bool>,
     /// Number of consecutive failed reconciles.
     pub failures: u32,
     /// The last error that was logged, so that it is not logged again at each retry.

@@ -10,7 +10,7 @@ pub(crate) mod certificates;
 pub(crate) mod claims;
 pub(crate) mod failures;
 pub(crate) mod fleet;
-mod hibernation;
+pub(crate) mod hibernation;
 pub(crate) mod kv_users;
 pub(crate) mod live_config;
 pub(crate) mod nodes;
@@ -131,7 +131,7 @@ pub(crate) struct Observed {
     pub offer: Option<Offer>,
     /// Whether volumes of a deleted resource may hold a group that the bootstrap marker does not know.
     pub has_old_volumes: bool,
-    /// Whether the group may have the order for a `BootDevice`'s installation.
+    /// Whether hibernation waits, because the running group may have the order for a `BootDevice`'s installation.
     pub may_install: bool,
     /// The number of zones with a node that could run a member; 0 if that is unknown.
     pub zones: usize,

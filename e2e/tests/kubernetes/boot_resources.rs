@@ -4,6 +4,7 @@
 use anyhow::{Context, ensure};
 use e2e::eventually;
 use e2e::ipxe::Ticket;
+use e2e::kubernetes::faults::PausedPod;
 use e2e::kubernetes::{ClusterTest, DEADLINE, Namespace, TftpCluster, manifest};
 use serde_json::{Value, json};
 
@@ -146,16 +147,42 @@ fn installation_is_disarmed_while_its_edit_is_held_back_or_its_profile_is_gone()
 
 #[test]
 fn group_hibernates_without_installations_and_gets_them_again_after_the_wake() -> anyhow::Result<()> {
-    ClusterTest::shared("asleep").run(|space, _operator| {
+    hibernate_and_wake("asleep", &sample())
+}
+
+#[test]
+fn group_hibernates_without_an_installation_for_every_boot() -> anyhow::Result<()> {
+    let sample = sample();
+    let (start, _) = sample
+        .split_once("once: true")
+        .context("the sample has changed")?;
+    hibernate_and_wake(
+        "asleep-always",
+        &format!("{start}once: false\n  everyBoot: true\n"),
+    )
+}
+
+/// The group has no leader when it is told to hibernate.
+fn hibernate_and_wake(namespace: &'static str, manifests: &str) -> anyhow::Result<()> {
+    ClusterTest::shared(namespace).run(|space, _operator| {
         let (racks, server) = racks(space);
         let (_, port) = server.rsplit_once(':').unwrap();
         let is_armed = || {
             let server = format!("{}:{port}", racks.address_of("racks-0")?);
-            anyhow::Ok(Ticket::select(&server, MACHINE)?.is_some())
+            let (status, script) = e2e::ipxe::request(&server, &format!("select/{MACHINE}"), &[])?;
+            ensure!(status == 200, "{script}");
+            Ok(script.contains("debian"))
         };
-        apply(space, &sample());
+        apply(space, manifests);
         assert!(is_armed()?);
+        let frozen = PausedPod::pause(space, "racks-0")?;
         racks.change(&json!({"hibernate": true}))?;
+        space.await_object("tftpcluster", "racks", DEADLINE, |racks| {
+            let status = racks["status"].to_string();
+            ensure!(status.contains("withdrawing"), "{status}");
+            Ok(())
+        })?;
+        drop(frozen);
         space.await_condition("tftpcluster", "racks", "Hibernated", DEADLINE)?;
         space.await_none("pods", "app.kubernetes.io/name=quorate")?;
 

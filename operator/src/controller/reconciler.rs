@@ -85,7 +85,7 @@ pub(super) async fn reconcile<K: Group>(
     let mut observed =
         observe::observe(&group, &context.stores, &shared.members, initialization, offer).await;
     observed.has_old_volumes = has_old_volumes;
-    observed.may_install = K::SERVICE == ServiceKind::Tftp && !context.boot.is_disarmed(&key_of(&group));
+    observed.may_install = awaits_withdrawal(watched, context, memory, &group, &observed).await;
     shared.cluster.add_zones(&group, &mut observed);
     preflight::notice_refusal(context, memory, &group, &mut observed).await;
     preflight::notice_deleted_claims(context, memory, &group, &mut observed).await;
@@ -138,6 +138,28 @@ fn decide(
     let (fleet, is_stalled) = (&context.shared.fleet, former.is_some_and(kstatus::is_stalled));
     let turn = fleet.turn(&group, observed, &mut plan, templates, is_stalled);
     (group, plan, turn)
+}
+
+/// Whether hibernation waits for the withdrawal of installations. Warns when it gives up.
+async fn awaits_withdrawal<K: Group>(
+    watched: &Decoded<K>,
+    context: &Context,
+    memory: &mut ResourceState,
+    group: &Validated,
+    observed: &Observed,
+) -> bool {
+    let is_due = K::SERVICE == ServiceKind::Tftp
+        && group.hibernates
+        && !group.is_paused
+        && observed.stateful_set.as_ref().is_some_and(|set| set.replicas > 0)
+        && !context.boot.is_disarmed(&key_of(group));
+    let is_late = lasting(&mut memory.withdraws, is_due, Instant::now()) >= plan::hibernation::WITHDRAWAL_MAX;
+    if is_due && is_late {
+        let note =
+            "the group has not confirmed that it withdrew its installations: they can start when it wakes";
+        publish(context, watched, &events::warning("InstallationsKept", note)).await;
+    }
+    is_due && !is_late
 }
 
 fn key_of(group: &Validated) -> GroupKey {

@@ -1,9 +1,14 @@
 //! A group that hibernates: no pod runs, and every volume stays. Pure.
 
+use std::time::Duration;
+
 use super::{Action, Observed, Plan, Progress};
 use crate::validate::Validated;
 
 const HIBERNATING: &str = "Hibernating";
+
+/// How long hibernation waits for the withdrawal of installations. That outlasts a restart, and a broken group still stops.
+pub(crate) const WITHDRAWAL_MAX: Duration = Duration::from_secs(120);
 
 /// The plan for a hibernating group; `None` if the group does not hibernate.
 ///
@@ -14,7 +19,7 @@ pub(super) fn next(group: &Validated, observed: &Observed) -> Option<Plan> {
         return None;
     }
     let running = observed.stateful_set.as_ref().map_or(0, |set| set.replicas);
-    let (pods, progress) = if observed.may_install && running > 0 && observed.leader().is_some() {
+    let (pods, progress) = if observed.may_install {
         (
             running,
             Progress::Moving(HIBERNATING, "withdrawing the pending installations".to_owned()),

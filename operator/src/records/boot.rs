@@ -119,7 +119,7 @@ impl BootRecords {
             .send_if_modified(|known| place(&std::mem::replace(known, link)) != place(known));
     }
 
-    /// Whether the task has withdrawn the installations of a group that is about to hibernate, as far as the group allows.
+    /// Whether the task has withdrawn the installations of a group that is about to hibernate.
     pub(crate) fn is_disarmed(&self, key: &GroupKey) -> bool {
         self.workers()
             .get(key)
@@ -146,8 +146,13 @@ async fn work(
     let mut memory = Memory::default();
     loop {
         let link = links.borrow_and_update().clone();
-        let pause = match (link, profiles.of(&key), devices.of(&key)) {
-            (Some(link), Some(mut own_profiles), Some(mut own_devices)) => {
+        let mut listed = profiles.of(&key).zip(devices.of(&key));
+        if link.as_ref().is_some_and(|link| link.hibernates) {
+            // The group's own records show its installations, even if the operator may not list the resources.
+            listed.get_or_insert_default();
+        }
+        let pause = match (link, listed) {
+            (Some(link), Some((mut own_profiles, mut own_devices))) => {
                 is_disarmed.fetch_and(link.hibernates, Ordering::Relaxed);
                 if own_profiles.deleted.len() + own_devices.deleted.len() > 0 {
                     let created = creation_of(&client, &key).await;
@@ -164,7 +169,7 @@ async fn work(
                     .run((&profiles, own_profiles), (&devices, own_devices))
                     .await
                     .map_err(|error| error_chain(&error));
-                is_disarmed.store(link.hibernates && outcome != Ok(true), Ordering::Relaxed);
+                is_disarmed.store(link.hibernates && outcome == Ok(false), Ordering::Relaxed);
                 profiles.note(&key, outcome.clone().map(drop));
                 devices.note(&key, outcome.clone().map(drop));
                 match outcome {

@@ -58,6 +58,15 @@ pub(crate) struct Silence {
     pub error: Option<String>,
 }
 
+impl<R> Default for Listed<R> {
+    fn default() -> Self {
+        Self {
+            wanted: Vec::new(),
+            deleted: Vec::new(),
+        }
+    }
+}
+
 impl<R> Default for Index<R> {
     fn default() -> Self {
         Self(Arc::new(Mutex::new(Groups {

@@ -28,12 +28,12 @@ fn group_that_hibernates_ends_all_pods_and_wakes_up_with_as_many() {
 }
 
 #[test]
-fn group_with_a_leader_keeps_its_pods_until_its_installations_are_withdrawn() {
+fn group_with_or_without_a_leader_keeps_its_pods_until_its_installations_are_withdrawn() {
     let mut world = hibernating(3, 3);
     world.observed.may_install = true;
     world.check("nothing, 3 pods, moving Hibernating");
     (0..3).for_each(|ordinal| world.silence(ordinal));
-    world.check("nothing, 0 pods, moving Hibernating");
+    world.check("nothing, 3 pods, moving Hibernating");
 }
 
 #[test]

@@ -109,17 +109,23 @@ impl<'a> Round<'a> {
         };
         // A record whose resource is merely absent stays, as after a restore. But no installation starts without its order.
         // A group that wakes serves before it hears of a cancellation, so it hibernates without orders.
-        let wanted = BTreeSet::from_iter(devices.wanted.iter().map(|device| device.name_any()));
-        let unordered = known
-            .values()
-            .filter(|record| is_armed(record) && (self.link.hibernates || !wanted.contains(&record.name)));
+        let wanted = BTreeMap::from_iter(devices.wanted.iter().map(|device| (device.name_any(), device)));
+        let repeats = |device| whole::<BootDevice>(device).is_ok_and(|own| own.spec.every_boot == Some(true));
+        let unordered = known.values().filter(|record| match wanted.get(&record.name) {
+            None => is_armed(record),
+            Some(device) => {
+                let is_assigned = digest_of(record).and(next_profile(record)).is_some();
+                self.link.hibernates && (is_armed(record) || is_assigned && repeats(device))
+            }
+        });
         let unordered =
             Vec::from_iter(unordered.map(|record| (Request::ReleaseDevice(record.name.clone()), None)));
+        let has_orders = !unordered.is_empty();
         if self.delete(device_index, devices.deleted, release).await? || self.send(unordered).await? {
             return Ok(true);
         }
         if self.link.hibernates {
-            return Ok(false);
+            return Ok(has_orders);
         }
         if self.link.sets_finalizers {
             add_finalizers(self.client, &profiles.wanted).await;
