@@ -6,7 +6,7 @@ use operator_api::config::group::{GroupConfig, MAP_FILE};
 use serde_json::Value;
 
 use crate::validate::Validated;
-use crate::validate::restrictions::{OF_RESOURCE, RETENTIONS, at};
+use crate::validate::restrictions::{OF_RESOURCE, RETENTIONS, at, map_rank};
 
 /// Annotation of a resource: the fields whose absence is meant, separated by commas.
 const ANNOTATION: &str = "quorate.dev/open";
@@ -62,14 +62,15 @@ impl Lost {
             .collect()
     }
 
-    /// What `group` has lost since a deleted resource, which has left these [restrictions](Validated::restrictions) on a volume.
-    /// `map` is the content of its map file.
-    pub(crate) fn since(former: &str, group: &Validated, map: Option<&str>) -> Vec<Self> {
+    /// What `group` has lost since a deleted resource, which has left these [restrictions](Validated::restrictions) and this
+    /// [rank](map_rank) on a volume. `map` is the content of its map file.
+    pub(crate) fn since(
+        (former, rank): (&str, Option<usize>),
+        group: &Validated,
+        map: Option<&str>,
+    ) -> Vec<Self> {
         let read = |text| serde_json::from_str::<(Value, GroupConfig)>(text);
-        let mut options = GroupConfig::of_whole_file(&group.agent);
-        if let Some(text) = map {
-            options.store(MAP_FILE, text.to_owned());
-        }
+        let options = GroupConfig::of_whole_file(&group.agent);
         let Ok(before) = read(former) else {
             // An earlier operator recorded only the fields' names. Any other text holds the resource too.
             let own = Lapse::between(&options, &GroupConfig::default()).into_iter();
@@ -81,7 +82,17 @@ impl Lost {
             return lost.map(|field| Self(Lapse::new(field, effect, true))).collect();
         };
         let (spec, _) = read(group.restrictions.as_deref().unwrap_or_default()).unwrap_or_default();
-        Self::of((&before.0, &before.1), (&spec, &options))
+        let mut lost = Self::of((&before.0, &before.1), (&spec, &options));
+        let mut with_map = GroupConfig::default();
+        with_map.store(MAP_FILE, map.unwrap_or_default().to_owned());
+        // Without a record, the former file counts as not blank.
+        let has_fallen = map_rank(&with_map) < rank.or(Some(1));
+        if has_fallen && before.1.options.contains_key(MAP_FILE) {
+            let mut lapse = Lapse::new("mapFile", "removes access rules of the deleted resource", true);
+            lapse.is_partial = true;
+            lost.push(Self(lapse));
+        }
+        lost
     }
 
     /// Says what happens; `None` if the resource as it is `stored` gives the field a value, so that nothing is missing.

@@ -79,6 +79,8 @@ pub(crate) struct ResourceState {
     pub slices: BTreeMap<IpFamily, Since<SliceState>>,
     /// A hash of the configuration that was last sent to the leader, with the group and version that it led to.
     pub sent_config: Option<String>,
+    /// The [rank](crate::validate::restrictions::map_rank) of its map file; `None` if that is unknown.
+    pub map_rank: Option<usize>,
     /// The version that this reconcile has committed, which the observed members do not show yet.
     pub committed_version: Option<u64>,
     /// The status that was last written, and when.

@@ -36,6 +36,9 @@ pub(crate) const GROUP_ANNOTATION: &str = "quorate.dev/group-id";
 /// resource, so that a successor on the same volumes cannot drop them by a slip.
 pub(crate) const CLOSED_ANNOTATION: &str = "quorate.dev/closed-by";
 
+/// Annotation of a volume claim: the [rank](crate::validate::restrictions::map_rank) of the map file that the group last accepted.
+pub(crate) const MAP_RANK_ANNOTATION: &str = "quorate.dev/map-rank";
+
 /// Annotation of a volume claim: the comma-separated keys that came from `storage.labels`.
 pub(crate) const LABEL_KEYS_ANNOTATION: &str = "quorate.dev/label-keys";
 

@@ -120,6 +120,10 @@ pub(crate) async fn old_volumes(client: Client, group: &Validated) -> Result<Vec
         {
             old.push(OldVolume {
                 closed_by: found.annotations().get(crate::names::CLOSED_ANNOTATION).cloned(),
+                map_rank: found
+                    .annotations()
+                    .get(crate::names::MAP_RANK_ANNOTATION)
+                    .and_then(|rank| rank.parse().ok()),
                 claim,
                 service: service.clone(),
             });

@@ -143,7 +143,8 @@ fn http_keeps_its_port_until_the_leader_speaks_https() -> anyhow::Result<()> {
 }
 
 #[test]
-fn recreated_resource_with_an_emptied_map_file_waits_until_the_file_has_rules_again() -> anyhow::Result<()> {
+fn recreated_resource_with_a_shortened_map_file_waits_until_the_file_has_its_rules_again()
+-> anyhow::Result<()> {
     ClusterTest::shared("emptied-map").run(|space, _operator| {
         let write_map = |text: &str| {
             let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "map"}, "data": {"rules": text}});
@@ -151,17 +152,17 @@ fn recreated_resource_with_an_emptied_map_file_waits_until_the_file_has_rules_ag
         };
         let spec = json!({"replicas": 1, "drainSeconds": 0, "mapFile": {"name": "map", "key": "rules"}});
         let boot = manifest("TftpCluster", "boot", &spec);
-        write_map("a ^secret\n")?;
+        write_map("a ^secret\na ^key\n")?;
         TftpCluster::apply(space, "boot", &boot)?.await_settled()?;
         space.kubectl(&["delete", "tftpcluster", "boot", "--cascade=foreground"])?;
         space.await_none("statefulsets", "")?;
 
-        write_map("\n")?;
+        write_map("a ^key\n")?;
         space.apply(&boot)?;
         let stalled = space.await_status("tftpcluster", "boot", ("Stalled", "True"), DEADLINE)?;
         assert!(stalled["message"].to_string().contains("add `mapFile` to the annotation"), "{stalled}");
         assert!(space.get("statefulset", "boot").is_err());
-        write_map("a ^secret\n")?;
+        write_map("a ^secret\na ^key\n")?;
         space.await_condition("tftpcluster", "boot", "Ready", DEADLINE).map(drop)
     })
 }

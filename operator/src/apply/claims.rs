@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{Apply, is_gone};
 use crate::memory::ResourceState;
-use crate::names::{CLOSED_ANNOTATION, GROUP_ANNOTATION, MANAGER};
+use crate::names::{CLOSED_ANNOTATION, GROUP_ANNOTATION, MANAGER, MAP_RANK_ANNOTATION};
 use crate::plan::claims::{Change, ClaimInputs};
 use crate::validate::Validated;
 
@@ -93,6 +93,9 @@ async fn execute(
             let (labels, mut annotations) = set.claim_metadata.patches(claim);
             annotations.insert(GROUP_ANNOTATION.to_owned(), group_id);
             annotations.insert(CLOSED_ANNOTATION.to_owned(), wanted.closed_by.clone());
+            if wanted.map_rank.is_some() {
+                annotations.insert(MAP_RANK_ANNOTATION.to_owned(), wanted.map_rank.clone());
+            }
             let patch = json!({"metadata": {
                 "resourceVersion": claim.resource_version,
                 "ownerReferences": owners,

@@ -214,7 +214,8 @@ impl<K: Group> GroupReconciler<'_, K> {
             self.publish(&event).await;
         }
         // Claims and caches come last, so that their errors cannot block work on the members.
-        if let Some(wanted) = ClaimInputs::of_members(self.group, self.observed, &self.plan) {
+        if let Some(mut wanted) = ClaimInputs::of_members(self.group, self.observed, &self.plan) {
+            wanted.map_rank = memory.map_rank.map(|rank| rank.to_string());
             apply::claims::reconcile(client, self.group, wanted, memory).await?;
         }
         self.caches(memory, would_start).await?;

@@ -150,11 +150,8 @@ impl kinds::Visitor for Resources {
                 let is_held = lost
                     .iter()
                     .any(|lost| lost.why_held(&json!({"spec": spec})).is_some());
-                let since = Lost::since(
-                    before.1.restrictions.as_deref().unwrap_or_default(),
-                    &after.1,
-                    None,
-                );
+                let volume = (before.1.restrictions.as_deref().unwrap_or_default(), None);
+                let since = Lost::since(volume, &after.1, Some("a secret"));
                 let is_refused = since
                     .iter()
                     .any(|lost| lost.why_held(&json!({"spec": spec})).is_some());
@@ -301,8 +298,47 @@ fn volume_that_lists_only_field_names_holds_a_resource_without_them() {
         });
         let resource: operator_api::resources::KvResource = serde_json::from_value(resource).unwrap();
         let group = validate(&resource, &Settings::default()).unwrap();
-        Lost::since("tokens", &group, None).len()
+        Lost::since(("tokens", None), &group, None).len()
     };
     assert_eq!(lost(json!({"image": "agent"})), 1);
     assert_eq!(lost(json!({"image": "agent", "tokens": {}})), 0);
+}
+
+#[test]
+fn recreated_resource_is_held_for_the_same_edits_of_its_map_file_as_a_running_one() {
+    let resource = json!({
+        "apiVersion": "quorate.dev/v1alpha1",
+        "kind": "TftpCluster",
+        "metadata": {"name": "a", "namespace": "b", "uid": "c"},
+        "spec": {"image": "agent", "mapFile": {"name": "map", "key": "rules"}},
+    });
+    let typed: operator_api::resources::TftpResource = serde_json::from_value(resource.clone()).unwrap();
+    let group = validate(&typed, &Settings::default()).unwrap();
+    let config = |text: &str| {
+        let mut config = GroupConfig::default();
+        config.store(MAP_FILE, text.to_owned());
+        config
+    };
+    let is_held = |rank, map| {
+        let lost = Lost::since((group.restrictions.as_deref().unwrap(), rank), &group, map);
+        lost.iter().any(|lost| lost.why_held(&resource).is_some())
+    };
+    let maps = [
+        "",
+        "\n",
+        "# managed\n",
+        "r a b\n",
+        "a key\n",
+        "r ^ public/\n",
+        "a key\na secret\n",
+    ];
+    for before in maps {
+        let rank = map_rank(&config(before));
+        for after in maps {
+            let opens = !Lapse::between(&config(before), &config(after)).is_empty();
+            assert_eq!(is_held(rank, Some(after)), opens, "{before:?} to {after:?}");
+        }
+        assert_eq!(is_held(rank, None), is_held(rank, Some("")), "{before:?}");
+    }
+    assert!(is_held(None, Some("")) && !is_held(None, Some("r a b")));
 }

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use operator_api::membership::Initialization;
 
 use super::{Observed, Plan};
-use crate::names::{CLOSED_ANNOTATION, GROUP_ANNOTATION};
+use crate::names::{CLOSED_ANNOTATION, GROUP_ANNOTATION, MAP_RANK_ANNOTATION};
 use crate::validate::{ClaimMetadata, Storage, Validated};
 
 /// The inputs for reconciling one StatefulSet's volume claims. Claims are not watched, so the operator rereads them
@@ -21,6 +21,8 @@ pub(crate) struct ClaimInputs {
     metadata: ClaimMetadata,
     /// The value of [`CLOSED_ANNOTATION`].
     pub closed_by: Option<String>,
+    /// The value of [`MAP_RANK_ANNOTATION`]; `None` leaves the present one.
+    pub map_rank: Option<String>,
     /// A fingerprint of the current pods. It changes when a pod is replaced, because the new pod may have a new volume
     /// claim.
     pod_marks: Vec<String>,
@@ -96,6 +98,7 @@ impl ClaimInputs {
             is_kept: set.storage.is_kept(),
             metadata: set.claim_metadata.clone(),
             closed_by: set.restrictions.clone(),
+            map_rank: None,
             pod_marks,
             membership,
         })
@@ -105,7 +108,8 @@ impl ClaimInputs {
     /// in an election, does not count as a change.
     pub(crate) fn covers(&self, next: &Self) -> bool {
         (self.pods, self.is_kept, &self.pod_marks) == (next.pods, next.is_kept, &next.pod_marks)
-            && (&self.metadata, &self.closed_by) == (&next.metadata, &next.closed_by)
+            && (&self.metadata, &self.closed_by, &self.map_rank)
+                == (&next.metadata, &next.closed_by, &next.map_rank)
             && (next.membership.is_none() || self.membership == next.membership)
     }
 
@@ -115,9 +119,10 @@ impl ClaimInputs {
             return Change::Nothing;
         }
         let annotations = claim.annotations.as_ref();
-        let marked = annotations.and_then(|annotations| annotations.get(GROUP_ANNOTATION));
-        let is_noted =
-            annotations.and_then(|annotations| annotations.get(CLOSED_ANNOTATION)) == self.closed_by.as_ref();
+        let noted = |name| annotations.and_then(|annotations| annotations.get(name));
+        let marked = noted(GROUP_ANNOTATION);
+        let is_noted = noted(CLOSED_ANNOTATION) == self.closed_by.as_ref()
+            && (self.map_rank.is_none() || noted(MAP_RANK_ANNOTATION) == self.map_rank.as_ref());
         let membership = self.membership.as_ref();
         let member_of = membership.filter(|membership| membership.ordinals.contains(&ordinal));
         // Check that the claim belongs to this group. A claim left by a deleted resource may hold the last copy of

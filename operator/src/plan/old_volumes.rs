@@ -17,6 +17,8 @@ pub(crate) struct OldVolume {
     pub service: String,
     /// The [restrictions](crate::validate::Validated::restrictions) of the deleted resource.
     pub closed_by: Option<String>,
+    /// The [rank](crate::validate::restrictions::map_rank) of its map file; `None` if none was recorded.
+    pub map_rank: Option<usize>,
 }
 
 /// Why the group cannot start with these volumes, and what to do; `None` if it can.
@@ -84,6 +86,7 @@ mod tests {
         };
         let old = ["data-chat-0", "data-chat-1"].map(|claim| OldVolume {
             closed_by: None,
+            map_rank: None,
             claim: claim.to_owned(),
             service: service.to_owned(),
         });

@@ -2,7 +2,8 @@
 
 use operator_api::MemberConfig;
 use operator_api::config::Lapse;
-use operator_api::config::group::GroupConfig;
+use operator_api::config::group::{GroupConfig, MAP_FILE};
+use operator_api::config::read_rules::ReadRules;
 use serde_json::Value;
 
 /// The fields that are no option of the members, each with the effect of its absence and whether that opens access.
@@ -61,6 +62,13 @@ pub(super) fn of(spec: &Value, agent: &MemberConfig) -> Option<String> {
         |option: &str| option == "service.sources" || lapses.iter().any(|lapse| lapse.field == option);
     options.options.retain(|option, _| is_kept(option));
     (!fields.is_null() || !lapses.is_empty()).then(|| serde_json::json!([fields, options]).to_string())
+}
+
+/// How much the stored map file restricts: 0 if it is blank, and otherwise one more than its refusing lines. `None` if
+/// `config` lacks its content. A [`Lapse`] of the content is a fall of this number.
+pub(crate) fn map_rank(config: &GroupConfig) -> Option<usize> {
+    let has_text = !config.files.get(MAP_FILE)?.trim().is_empty();
+    Some(usize::from(has_text) + ReadRules::refusing_lines(config).count())
 }
 
 /// The value of a `field` such as `tokens.allowedGrants`.

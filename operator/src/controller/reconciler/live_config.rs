@@ -15,7 +15,7 @@ use crate::members::{AdminEndpoint, StepError};
 use crate::memory::ResourceState;
 use crate::plan::{self, Observed};
 use crate::status::events;
-use crate::validate::{Validated, hash};
+use crate::validate::{Validated, hash, restrictions};
 
 /// Keeps the number of the Services' HTTP port until the leader speaks the protocol that the new number is meant for. Its pod
 /// may never start, as with a mistyped Secret.
@@ -105,6 +105,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             return Ok(());
         }
         let held = self.keep_closed(&mut config, (endpoint, token)).await?;
+        let map_rank = restrictions::map_rank(&config);
         let request = ApplyConfig {
             config: Some(config),
             if_version: None,
@@ -117,6 +118,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             .apply_config(endpoint, &request, token)
             .await;
         let applied = applied.map_err(Apply::Config)?;
+        memory.map_rank = map_rank;
         (memory.sent_config, memory.committed_version) = (
             sent(applied.version).filter(|_| held.is_none()),
             Some(applied.version),

@@ -93,7 +93,9 @@ async fn opening<K: Group>(
         Some(file) => live_config::read(&context.shared.client, group, *file).await?,
         None => None,
     };
-    let former = old.iter().flat_map(|volume| &volume.closed_by);
+    let former = old
+        .iter()
+        .filter_map(|volume| Some((volume.closed_by.as_deref()?, volume.map_rank)));
     let lost = Vec::from_iter(former.flat_map(|former| Lost::since(former, group, map.as_deref())));
     if lost.is_empty() {
         return Ok(None);
