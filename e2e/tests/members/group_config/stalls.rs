@@ -45,6 +45,38 @@ fn leader_with_a_stalled_disk_hands_over_and_downloads_outlast_a_stalled_quorum(
 }
 
 #[test]
+fn idle_group_is_down_when_its_last_follower_stalls_behind_a_slow_link() -> anyhow::Result<()> {
+    on_three(Setup::tftp(), |machines| {
+        machines.make_leader(1)?;
+        await_status(machines, 0, "tftp is healthy")?;
+        machines.kill(3);
+        let stall = machines.stall_disk(2)?;
+        // Two round trips outlast the longest promise that needs no write.
+        let slow = e2e::wan::LinkQuality {
+            loss: 0.0,
+            delay: Duration::from_millis(150),
+            seed: 0,
+        };
+        let _link = machines.add_wan_link(1, slow)?;
+        let await_verdict = |is_down| {
+            eventually("the leader's verdict", DEADLINE, || {
+                let verdict = machines.status(1)?.detail.and_then(|detail| detail.verdict);
+                let verdict = verdict.context("no verdict")?;
+                let summary = verdict.summary();
+                ensure!(
+                    verdict.leader.is_some() && summary.contains("writes fail") == is_down,
+                    "{summary}"
+                );
+                Ok(())
+            })
+        };
+        await_verdict(true)?;
+        drop(stall);
+        await_verdict(false)
+    })
+}
+
+#[test]
 fn cache_with_a_stalled_disk_is_named_and_serves_nothing_under_outdated_rules() -> anyhow::Result<()> {
     on_three(with_http(), |machines| {
         machines.put(1, "key", b"key")?;

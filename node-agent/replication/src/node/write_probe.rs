@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::Node;
 use crate::contract::config::{ConfigError, ConfigVersion};
 use crate::contract::features::Feature;
-use crate::contract::group::{NodeId, Role, Slowness};
+use crate::contract::group::{Leadership, NodeId, Role, Slowness};
 use crate::member::commit::commit;
 use crate::storage::codec;
 use crate::storage::progress::{SLOW_AFTER, Stall};
@@ -29,6 +29,7 @@ impl Node {
         Box::pin(async move {
             let (progress, idle, expected) =
                 (&self.member.faults.progress, Stall::default(), Stall::default());
+            let mut leadership = self.member.leader.leadership.subscribe();
             loop {
                 base::next_tick(SAMPLE_INTERVAL).await;
                 let (status, stored) = (self.status(), progress.stored.load(Relaxed));
@@ -45,17 +46,21 @@ impl Node {
                     self.health().well(HEALTH_PART);
                 }
                 let (applied, waits) = (status.applied_index, status.last_log_index > status.applied_index);
-                let commits = status.serving || status.role == Role::Cache;
+                // Commits need no lease, so a lease that comes and goes must not restart these measurements.
+                let leads = matches!(*self.member.leader.office.borrow(), Leadership::Leader { .. });
+                let commits = leads || status.role == Role::Cache;
                 progress
                     .commits
                     .sample(SAMPLE_INTERVAL, applied, commits && waits);
-                let is_idle = status.serving && !waits;
+                let is_idle = leads && !waits;
                 // Only a write shows that a slow disk has recovered.
                 let has_slow_disk = self
                     .slow_parts()
                     .iter()
                     .any(|(_, part)| matches!(part, Slowness::Disk(_)));
-                let is_expected = has_slow_disk || progress.is_commit_expected.load(Relaxed);
+                // A follower whose disk stalls cannot lengthen its promise. Clients then get too little time to try a write.
+                let has_lapsed = leadership.borrow_and_update().has_changed() || !status.serving;
+                let is_expected = has_slow_disk || has_lapsed || progress.is_commit_expected.load(Relaxed);
                 let (idle, expected) = (
                     idle.sample(SAMPLE_INTERVAL, applied, is_idle),
                     expected.sample(SAMPLE_INTERVAL, applied, is_idle && is_expected),
