@@ -288,10 +288,14 @@ fn password_that_is_replaced_after_the_challenge_admits_no_client() -> anyhow::R
     let port = group.adc_port();
     let mut owner = registered(&group, port, "own", "owner");
     ask(&mut owner, "+reg bob operator former", "registered bob");
-    let mut bob = AdcUser::connect(port, std::net::Ipv4Addr::LOCALHOST)?;
-    bob.greet()?;
-    bob.identify(&AdcIdentity::new("bob"))?;
-    let challenge = bob.expect_prefix("IGPA ")?;
+    // A member that has yet to apply the registration tells the client to log in again.
+    let (mut bob, challenge) = eventually("a challenge", DEADLINE, || {
+        let mut bob = AdcUser::connect(port, std::net::Ipv4Addr::LOCALHOST)?;
+        bob.greet()?;
+        bob.identify(&AdcIdentity::new("bob"))?;
+        let challenge = bob.expect_prefix("IGPA ")?;
+        Ok((bob, challenge))
+    })?;
     ask(&mut owner, "+unreg bob", "bob");
     ask(&mut owner, "+reg bob operator another", "registered bob");
     bob.answer_challenge(&challenge, "former")?;
