@@ -16,6 +16,16 @@ fn log_in(name: &str) -> anyhow::Result<String> {
         .to_owned())
 }
 
+/// Starts the edge cache, and waits until it has stored its group's tokens and users. A response does not prove that:
+/// until then the edge cache forwards requests to a member.
+fn start_ready_cache(machines: &mut Machines) -> anyhow::Result<()> {
+    start_cache(machines, Setup::kv())?;
+    eventually("the edge cache is ready", DEADLINE, || {
+        ensure!(machines.status(CACHE)?.detail.is_some_and(|detail| detail.ready));
+        Ok(())
+    })
+}
+
 #[test]
 fn user_renews_no_foreign_lease_and_writes_nothing_after_its_deletion() -> anyhow::Result<()> {
     on_three(Setup::kv(), |machines| {
@@ -198,11 +208,7 @@ fn cache_leaves_single_keys_and_write_only_permissions_to_a_member() -> anyhow::
             responds(gateway("", path, body), 200)?;
         }
         let app = log_in("app")?;
-        start_cache(machines, Setup::kv())?;
-        eventually("the cache has its group's users", DEADLINE, || {
-            ensure!(machines.status(CACHE)?.detail.is_some_and(|detail| detail.ready));
-            Ok(())
-        })?;
+        start_ready_cache(machines)?;
         let at = |key: &str| curl(format!("http://10.0.0.4:2391/v1/kv/{key}?consistent=false")).token(&app);
         responds(at("a"), 200)?;
         responds(at("b").put("x"), 200)?;
@@ -230,11 +236,9 @@ fn member_that_has_missed_a_new_token_drops_none_of_its_offline_writes() -> anyh
         let port = machines.service().local_peer_port();
         machines.block(3, &format!("ip saddr 10.0.0.1-10.0.0.2 tcp dport {port}"))?;
         apply_tokens(machines, &["ops", "new"])?;
-        start_cache(machines, Setup::kv())?;
+        start_ready_cache(machines)?;
+        responds(at(CACHE, "kv/a?consistent=false"), 200)?;
         let mut file = Setup::kv().fields(json!({"role": "cache"})).file(CACHE);
-        eventually("the cache knows the token", DEADLINE, || {
-            responds(at(CACHE, "kv/a?consistent=false"), 200)
-        })?;
         file["seeds"] = json!(["10.0.0.3"]);
         machines.configure(CACHE, &file)?;
         machines.start_configured(CACHE)?;
