@@ -58,6 +58,8 @@ pub(super) struct Rack<'a> {
     spoiled: BTreeSet<usize>,
     /// The machines whose agents may exit in this round, because a fault has hit them.
     may_exit: BTreeSet<usize>,
+    /// The machines whose disks this round has cloned.
+    cloned: BTreeSet<usize>,
     /// Counts the edits of all members' files.
     edits: u32,
     may_have_findings: bool,
@@ -126,6 +128,7 @@ impl<'a> Rack<'a> {
             programs: BTreeMap::new(),
             spoiled: BTreeSet::new(),
             may_exit: BTreeSet::new(),
+            cloned: BTreeSet::new(),
             edits: 0,
             may_have_findings: false,
             blocked_leader: None,
@@ -307,6 +310,8 @@ impl<'a> Rack<'a> {
 
     fn restart(&mut self, number: usize, flags: &[&str]) -> anyhow::Result<()> {
         self.kill(number);
+        // While a member is down, the group may accept its clone. The original then exits as the copy.
+        self.may_exit.extend(self.cloned.get(&number));
         if self.active.contains(&Hit {
             fault: Fault::Gone,
             victim: number,
@@ -372,6 +377,7 @@ impl Stage for Rack<'_> {
         self.round += 1;
         self.may_lose_writes = may_lose_writes;
         self.may_exit = self.active.iter().map(|hit| hit.victim).collect();
+        self.cloned.clear();
         if may_lose_writes {
             self.check_history()?;
         }

@@ -91,9 +91,11 @@ impl Rack<'_> {
             StalledQuorum => self.stall(&others)?,
             LostDisk => self.restart_from(victim, None)?,
             OldDisk => self.restart_from(victim, Some(&self.image(victim)))?,
-            Clone => self
-                .take_image(other)
-                .and_then(|()| self.restart_from(victim, Some(&self.image(other))))?,
+            Clone => {
+                self.cloned.insert(other);
+                self.take_image(other)?;
+                self.restart_from(victim, Some(&self.image(other)))?;
+            }
             RollbackAll => {
                 self.voters().for_each(|number| self.kill(number));
                 self.voters()
