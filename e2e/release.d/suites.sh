@@ -46,7 +46,9 @@ long_release_tests() {
     local head
     head=$(git --git-dir "$place/clone.git" rev-parse HEAD)
     # A debug build, since the tests above already cover the optimized one.
-    cargo install --quiet --locked --debug --git "file://$place/clone.git" --rev "$head" --root "$place/installed" node-agent
+    # In a used target directory, cargo takes the build of any other commit for fresh.
+    cargo install --quiet --locked --debug --git "file://$place/clone.git" --rev "$head" --root "$place/installed" \
+        --target-dir "$place/install-target" node-agent
     e2e/release.d/cargo-install.sh "$place/installed/bin/quorate-agent" "$head"
 }
 
