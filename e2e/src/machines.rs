@@ -215,6 +215,17 @@ impl Machines {
         run("ip", &["netns", "exec", &format!("m{number}"), "nft", &rules])
     }
 
+    /// Makes a machine drop the packets of its open TCP connections to this port, as a firewall does that has lost its
+    /// state. New connections work. Fails if there is no such connection.
+    pub fn block_open_connections(&self, number: usize, port: u16) -> anyhow::Result<()> {
+        let filter = format!("dport = :{port}");
+        let sockets = on(number, "ss", &["-Htn", "state", "established", &filter])?.stdout;
+        let sockets = String::from_utf8(sockets)?;
+        let local_addresses = sockets.lines().filter_map(|line| line.split_whitespace().nth(2));
+        let ports = Vec::from_iter(local_addresses.filter_map(|address| address.rsplit(':').next()));
+        self.block(number, &format!("tcp dport {{ {} }}", ports.join(", ")))
+    }
+
     /// Removes the rules of [`Machines::block`].
     pub fn unblock(&self, number: usize) -> anyhow::Result<()> {
         run(

@@ -25,6 +25,19 @@ fn cache_without_rules_follows_the_rewrites_in_the_members_files() -> anyhow::Re
 }
 
 #[test]
+fn cache_whose_connections_die_unnoticed_gets_new_rules() -> anyhow::Result<()> {
+    on_three(rule("old"), |machines| {
+        machines.put(1, "old", b"old")?;
+        machines.put(1, "new", b"new")?;
+        start_cache(machines, Setup::tftp())?;
+        machines.await_served(CACHE, "default", b"old")?;
+        machines.block_open_connections(CACHE, machines.service().local_peer_port())?;
+        apply_input(machines, file(rule("new")))?;
+        machines.await_served(CACHE, "default", b"new")
+    })
+}
+
+#[test]
 fn dead_cache_degrades_the_group_across_restarts_until_it_is_forgotten() -> anyhow::Result<()> {
     on_three(rule("old"), |machines| {
         machines.block(CACHE, "udp dport 69")?;

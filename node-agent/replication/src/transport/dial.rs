@@ -27,8 +27,7 @@ pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 const UNACKNOWLEDGED_TIMEOUTS_MAX: u32 = 3;
 /// Connect timeout over a WAN link, including the TLS handshake. It allows for two lost packets.
 const WAN_CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
-/// An edge cache that waits for a response sends an HTTP/2 ping after this much idle time, and waits as long for its
-/// acknowledgement.
+/// An edge cache sends an HTTP/2 ping after this much idle time, and waits as long for its acknowledgement.
 const WAN_KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// The interval of HTTP/2 pings between members.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -99,7 +98,7 @@ pub(crate) fn dial_wan(
         .http2_keep_alive_interval(WAN_KEEP_ALIVE)
         .keep_alive_timeout(WAN_KEEP_ALIVE);
     Ok(lazily(
-        &endpoint,
+        endpoint,
         (WAN_CONNECT_TIMEOUT, Some(drains)),
         UNKNOWN_NODE,
         Arc::default(),
@@ -124,12 +123,12 @@ pub(crate) fn channel(
         .keep_alive_timeout(lane.keep_alive_timeout());
     #[cfg(simulation)]
     let endpoint = crate::platform::simulated::adapted(endpoint);
-    Ok(lazily(&endpoint, (ROUND_TRIP_MAX, drains), to, address_book, tls))
+    Ok(lazily(endpoint, (ROUND_TRIP_MAX, drains), to, address_book, tls))
 }
 
 /// Creates a channel that connects on the first RPC.
 fn lazily(
-    endpoint: &Endpoint,
+    endpoint: Endpoint,
     (tcp_timeout, drains): (Duration, Option<Drains>),
     to: NodeId,
     address_book: Arc<AddressBook>,
@@ -160,7 +159,11 @@ fn lazily(
             io::Result::Ok(TokioIo::new(stream))
         }
     });
-    endpoint.connect_with_connector_lazy(connector)
+    // hyper takes a connection for idle when its channel is dropped and one response is still streaming. Without pings,
+    // that response would wait forever for a peer that has closed its end during an outage.
+    endpoint
+        .keep_alive_while_idle(true)
+        .connect_with_connector_lazy(connector)
 }
 
 /// Formats an RPC error with its causes. tonic's own message for a failed connection includes none of them.
