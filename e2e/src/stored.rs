@@ -23,7 +23,7 @@ use crate::{Group, GroupOptions, curl};
 pub use adc::{check_adc, store_adc};
 pub use etcd::{check_etcd, store_etcd, use_lease};
 pub use kv::{check_kv, check_restored_kv, queue_offline_write, store_kv, store_kv_owned};
-pub use machine::{Origin, check_machine, store_machine};
+pub use machine::{Origin, check_machine, check_protections, store_machine};
 pub use tftp::{check_tftp, leave_large_download, store_tftp};
 
 /// The first port of the archived groups. It is fixed, since a group stores its members' addresses, and lies below the
@@ -31,7 +31,9 @@ pub use tftp::{check_tftp, leave_large_download, store_tftp};
 const FIRST_PORT: u16 = 19_400;
 
 /// The releases whose data is kept, by the commit that wrote it.
-pub const RELEASES: [&str; 6] = ["4bd572f", "4d3834e", "69880b9", "74e3b7c", "693aa96", "cdc92fe8"];
+pub const RELEASES: [&str; 7] = [
+    "4bd572f", "4d3834e", "69880b9", "74e3b7c", "693aa96", "cdc92fe8", "6086a0ca",
+];
 
 /// The key of the encrypted archives. It protects nothing.
 pub const ARCHIVE_KEY: &str = "the-key-of-the-archives-in-e2e-stored";
@@ -46,6 +48,12 @@ pub fn has_etcd_and_archives(release: &str) -> bool {
 #[must_use]
 pub fn releases_with_machines() -> &'static [&'static str] {
     &RELEASES[4..]
+}
+
+/// The releases that also have the store of [`check_protections`].
+#[must_use]
+pub fn releases_with_protections() -> &'static [&'static str] {
+    &RELEASES[6..]
 }
 
 /// The origins of a service's data on the machine of a release.

@@ -4,6 +4,7 @@
 //! Each group is one machine of [`Machines`], whose whole disk is kept.
 
 mod formats;
+mod safeguards;
 
 use std::ffi::OsString;
 use std::fs;
@@ -15,6 +16,7 @@ use operator_api::ServiceKind;
 use serde_json::{Value, json};
 
 use self::formats::Stored;
+pub use self::safeguards::check_protections;
 use super::{ARCHIVE_KEY, curl_url};
 use crate::adc::tls::{client_config, key_print};
 use crate::adc_user::AdcIdentity;
@@ -83,7 +85,11 @@ pub fn store_machine(machines: &mut Machines, service: ServiceKind) -> anyhow::R
         Stored(machines, service).compact()?;
     }
     machines.kill(1);
-    Ok(fs::rename(disk.join(service.name()), disk.join("in-snapshot"))?)
+    fs::rename(disk.join(service.name()), disk.join("in-snapshot"))?;
+    match service {
+        ServiceKind::Kv => safeguards::store_protections(machines),
+        _ => Ok(()),
+    }
 }
 
 /// Starts a group from the disk that [`store_machine`] left, and checks for everything. After a restart with today's
@@ -171,12 +177,26 @@ fn start(
         ServiceKind::Tftp => json!({"kind": service, "http": {"listen": "0.0.0.0:80"}}),
         _ => json!({"kind": service}),
     };
-    let mut own = json!({"seeds": [HOST], "secretFile": format!("{DISK}/secret"), "service": own});
+    start_with(machines, agent, own, options)
+}
+
+/// Writes the machine's configuration file, with these options of the service.
+fn configure(machines: &Machines, service: Value) -> anyhow::Result<()> {
+    let mut own = json!({"seeds": [HOST], "secretFile": format!("{DISK}/secret"), "service": service});
     if machines.disk(1).join("continuous").exists() {
         let archive = json!({"place": format!("{DISK}/continuous"), "keyFile": format!("{DISK}/key")});
         own["continuousBackup"] = json!({"archive": archive, "lossSecondsMax": 1});
     }
-    fs::write(machines.disk(1).join("member.json"), own.to_string())?;
+    Ok(fs::write(machines.disk(1).join("member.json"), own.to_string())?)
+}
+
+fn start_with(
+    machines: &mut Machines,
+    agent: &[OsString],
+    service: Value,
+    options: &str,
+) -> anyhow::Result<()> {
+    configure(machines, service)?;
     machines.start_program(
         1,
         agent,

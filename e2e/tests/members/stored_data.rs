@@ -2,8 +2,9 @@
 
 use anyhow::Context as _;
 use e2e::stored::{
-    ARCHIVE_KEY, RELEASES, archive, check_adc, check_etcd, check_kv, check_machine, check_restored_kv,
-    check_tftp, has_etcd_and_archives, origins, prepare, releases_with_machines, unpack,
+    ARCHIVE_KEY, RELEASES, archive, check_adc, check_etcd, check_kv, check_machine, check_protections,
+    check_restored_kv, check_tftp, has_etcd_and_archives, origins, prepare, releases_with_machines,
+    releases_with_protections, unpack,
 };
 use e2e::{Group, GroupOptions, Setup};
 use operator_api::config::ServiceKind;
@@ -134,6 +135,18 @@ fn boot_profiles_and_configuration_are_kept() -> anyhow::Result<()> {
 #[test]
 fn etcd_users_and_configuration_are_kept() -> anyhow::Result<()> {
     opens_on_a_machine(ServiceKind::Kv)
+}
+
+#[test]
+fn required_client_ca_is_kept() -> anyhow::Result<()> {
+    Setup::kv().members(1).on_idle_machines(|machines| {
+        for release in releases_with_protections() {
+            machines.reset()?;
+            unpack(&archive(release, "kv-machine"), &machines.disk(1))?;
+            check_protections(machines).context(*release)?;
+        }
+        Ok(())
+    })
 }
 
 #[test]

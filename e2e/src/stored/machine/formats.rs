@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use operator_api::ServiceKind;
 use serde_json::{Value, json};
 
-use super::{DISK, HOST, HUB, Origin, PASSWORD, boots_its_disk, etcd, is_restored};
+use super::{DISK, HOST, HUB, Origin, PASSWORD, boots_its_disk, etcd, is_restored, safeguards};
 use crate::adc_user::AdcIdentity;
 use crate::archive::await_archived_by;
 use crate::clock::{DEADLINE, eventually};
@@ -30,6 +30,10 @@ impl Stored<'_> {
         }?;
         self.try_config()?;
         self.write("scoped", &self.run("tokens create keeper --scope backup")?)?;
+        self.write(safeguards::MARK, "")?;
+        if self.1 == ServiceKind::Tftp {
+            self.store_safeguards()?;
+        }
         self.rotate()?;
         self.mark("middle")?;
         self.write("middle", &self.await_archived()?.to_string())?;
@@ -55,6 +59,9 @@ impl Stored<'_> {
             ServiceKind::Kv => self.check_store(mark),
             ServiceKind::Adc => self.check_hub(mark),
         }?;
+        if self.1 == ServiceKind::Tftp && self.0.disk(1).join(safeguards::MARK).exists() {
+            self.check_safeguards(is_restored)?;
+        }
         has(&self.run("config history")?, "tried-message")?;
         // A restore revokes these tokens.
         let record = self.admin_as(&self.read("scoped")?, "backup/record");
@@ -88,7 +95,7 @@ impl Stored<'_> {
     }
 
     /// Runs commands that are separated by semicolons, and returns their output.
-    fn run(&self, lines: &str) -> anyhow::Result<String> {
+    pub(super) fn run(&self, lines: &str) -> anyhow::Result<String> {
         let one = |line| self.0.cli(&format!("{line} --dir {DISK}/{}", self.1));
         lines.split("; ").map(one).collect()
     }
@@ -97,7 +104,7 @@ impl Stored<'_> {
         Ok(fs::read_to_string(self.0.disk(1).join(name))?.trim().to_owned())
     }
 
-    fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
+    pub(super) fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         self.0.write_file(1, name, text).map(drop)
     }
 
@@ -110,7 +117,7 @@ impl Stored<'_> {
     }
 
     /// A request with the admin token, which must succeed.
-    fn admin(&self, path: &str) -> anyhow::Result<Curl> {
+    pub(super) fn admin(&self, path: &str) -> anyhow::Result<Curl> {
         Ok(self.admin_as(&self.token()?, path).args(["--fail"]))
     }
 
@@ -146,7 +153,7 @@ impl Stored<'_> {
         })
     }
 
-    fn put(&self, name: &str, text: &str) -> anyhow::Result<()> {
+    pub(super) fn put(&self, name: &str, text: &str) -> anyhow::Result<()> {
         self.admin(&format!("files/{name}"))?.put(text).text().map(drop)
     }
 
@@ -272,12 +279,12 @@ impl Stored<'_> {
     }
 }
 
-fn has(text: &str, part: &str) -> anyhow::Result<()> {
+pub(super) fn has(text: &str, part: &str) -> anyhow::Result<()> {
     ensure!(text.contains(part), "expected `{part}`: {text}");
     Ok(())
 }
 
-fn serves(name: &str, content: &str) -> anyhow::Result<()> {
+pub(super) fn serves(name: &str, content: &str) -> anyhow::Result<()> {
     let served = curl(format!("tftp://{HOST}/{name}")).text()?;
     ensure!(served == content, "{name}: {served}");
     Ok(())
