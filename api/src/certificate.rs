@@ -9,9 +9,6 @@ pub struct Validity {
     pub until: i64,
 }
 
-#[doc(hidden)]
-pub use crate::compat::certificate::*;
-
 impl Validity {
     /// Parses the validity of a DER-encoded X.509 certificate (RFC 5280 §4.1); `None` if it is malformed.
     #[must_use]

@@ -13,10 +13,6 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::config::{
-    AdcAdmission, AdcConfig, AdcHubOptions, AdcLimits, AgentConfig, HttpConfig, HttpLimits, KvConfig,
-    KvLimits, ServiceConfig, TftpConfig, TftpLimits,
-};
 pub use crate::services::adc::{
     AdcAdmissionOptions, AdcClass, AdcFloodLimits, AdcFrontends, AdcGeneralOptions, AdcHybrid,
     AdcLimitOptions, AdcRate, AdcSettings,

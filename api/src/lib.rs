@@ -6,7 +6,6 @@
 pub mod admin;
 mod bytes;
 pub mod certificate;
-mod compat;
 pub mod config;
 pub mod epoch;
 pub mod membership;
@@ -26,7 +25,6 @@ pub mod resources;
 pub mod services;
 pub mod verdict;
 
-pub use crate::compat::config::AgentConfig;
 pub use admin::{GroupMember, MemberStatus, Role};
 pub use bytes::Bytes;
 pub use config::{MemberConfig, ServiceKind};

@@ -25,11 +25,6 @@ mod storage;
 mod tls;
 mod upgrade;
 
-pub use crate::compat::resources::{
-    AdcHub, AdcHubSpec, AdcRegisteredUsers, Affinity, BackupArchive, BackupSpec, GroupSpec, KvCache,
-    KvCluster, KvClusterSpec, KvTokens, PodSecurityContext, PodSpec, RestoreFrom, Scheduling, TftpCache,
-    TftpCluster, TftpClusterSpec, TftpHttp, TopologySpreadConstraint, VolumeMount,
-};
 pub use crate::config::{Durability, LogFormat, Timing};
 pub use crate::services::KINDS;
 pub use crate::services::adc::resource::{AdcResource, AdcSpec, AdcUsersSpec};

@@ -15,7 +15,6 @@ use adc::AdcSettings;
 use kv::KvSettings;
 use tftp::TftpSettings;
 
-pub use crate::compat::config::ServiceConfig;
 pub use options::Unknown;
 
 /// Generates every item that enumerates the services. Each line gives a service's name, its configuration type, and the

@@ -7,7 +7,6 @@ pub mod atomic;
 pub mod audit;
 mod backoff;
 pub mod bytes;
-mod compat;
 mod error;
 mod input;
 pub mod pem;

@@ -39,6 +39,3 @@ pub fn unlimited(threads: u16) -> serde_json::Value {
         "floodLimits": {"chat": rate, "private": rate, "search": rate, "info": rate, "other": rate},
     })
 }
-
-#[doc(hidden)]
-pub use crate::compat::contest;

@@ -97,9 +97,6 @@ fn note(reasons: &mut Vec<(String, usize)>, reason: String) {
     reasons.push((reason, times + 1));
 }
 
-#[doc(hidden)]
-pub use crate::compat::clock::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -44,6 +44,3 @@ pub use traffic::Traffic;
 /// Default timeout when a test waits for a state of the cluster. It is generous because pods start slowly on a busy
 /// machine; a passing test never waits this long.
 pub const DEADLINE: Duration = Duration::from_secs(180);
-
-#[doc(hidden)]
-pub use crate::compat::kubernetes::*;

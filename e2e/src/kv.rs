@@ -10,6 +10,3 @@ pub mod offline_writes;
 pub mod request;
 
 pub use request::{Answer, Kv, Reply, Request};
-
-#[doc(hidden)]
-pub use crate::compat::remembered;

@@ -62,9 +62,6 @@ impl Latencies {
     }
 }
 
-#[doc(hidden)]
-pub use crate::compat::latency::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

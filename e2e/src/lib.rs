@@ -14,7 +14,6 @@ pub mod browser;
 pub mod campaign;
 pub mod client;
 pub mod clock;
-mod compat;
 pub mod curl;
 pub mod data;
 pub mod disk;
@@ -46,8 +45,6 @@ pub use adc_user::AdcUser;
 pub use admin::Admin;
 pub use client::Client;
 pub use clock::eventually;
-#[doc(hidden)]
-pub use compat::line;
 pub use curl::curl;
 pub use group::{Group, GroupOptions};
 pub use proxy::{Link, Proxy};

@@ -654,6 +654,3 @@ impl Site for AtMachine<'_> {
         self.0.command(self.1, words)
     }
 }
-
-#[doc(hidden)]
-pub use crate::compat::machines::*;

@@ -118,6 +118,3 @@ pub fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
     );
     Ok(())
 }
-
-#[doc(hidden)]
-pub use crate::compat::namespace::*;

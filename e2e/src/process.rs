@@ -227,6 +227,3 @@ pub fn cpu_time(pid: u32) -> anyhow::Result<Duration> {
         .sum::<anyhow::Result<u64>>()?;
     Ok(Duration::from_secs(ticks) / TICKS_PER_SECOND)
 }
-
-#[doc(hidden)]
-pub use crate::compat::process::*;

@@ -197,6 +197,3 @@ fn granted_number(options: &[(String, String)], name: &str) -> anyhow::Result<Op
         format!("the server granted {name} = {value:?}")
     })?))
 }
-
-#[doc(hidden)]
-pub use crate::compat::raw::*;

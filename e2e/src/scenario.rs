@@ -127,6 +127,3 @@ pub fn serve(group: &Group, name: &str, seed: u64, len: usize) -> anyhow::Result
 fn block_at(client: Client, content: &[u8], part: f64) -> u64 {
     (part * (content.len() / client.block_size()) as f64) as u64
 }
-
-#[doc(hidden)]
-pub use crate::compat::scenario::*;

@@ -126,6 +126,3 @@ fn tar(options: &[&str], action: &str, archive: &Path, dir: &Path) -> anyhow::Re
 pub fn curl_url(url: &str, options: &[&str]) -> anyhow::Result<String> {
     curl(url).args(options).text()
 }
-
-#[doc(hidden)]
-pub use crate::compat::stored::*;

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::{Declaration, LOCAL_ROOT, MemberConfig, ServiceKind};
-pub use crate::compat::config::differences;
 
 /// Stands in for the path of a file whose content the group stores.
 pub const STORED: &str = "@stored";

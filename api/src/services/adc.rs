@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::options::{options, settings};
 use super::{Description, Protocol, Unknown};
 use crate::Bytes;
-pub use crate::compat::config::{AdcAdmission, AdcConfig, AdcHubOptions, AdcLimits};
 use crate::config::ServerTls;
 
 pub(super) const DESCRIPTION: Description = Description {

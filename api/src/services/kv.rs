@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::options::{options, settings};
 use super::{Description, Protocol};
 use crate::Bytes;
-pub use crate::compat::config::{KvConfig, KvLimits};
 use crate::config::ServerTls;
 
 pub(super) const DESCRIPTION: Description = Description {

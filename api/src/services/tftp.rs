@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use super::options::{options, settings};
 use super::{Description, Protocol};
 use crate::Bytes;
-pub use crate::compat::config::{TftpConfig, TftpLimits};
 use crate::config::ServerTls;
 use http::HttpSettings;
 use names::NameRule;

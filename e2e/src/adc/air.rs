@@ -175,6 +175,3 @@ impl Drop for Air {
         }
     }
 }
-
-#[doc(hidden)]
-pub use crate::compat::adc_air::*;

@@ -266,6 +266,3 @@ fn sockets(group: &Group) -> anyhow::Result<usize> {
     };
     pids.iter().map(open).sum()
 }
-
-#[doc(hidden)]
-pub use crate::compat::adc_churn::*;

@@ -58,9 +58,6 @@ pub fn escape(value: &str) -> String {
         .replace('\n', "\\n")
 }
 
-#[doc(hidden)]
-pub use crate::compat::adc_line::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

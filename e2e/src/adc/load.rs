@@ -388,9 +388,6 @@ pub fn resident(pids: &[u32]) -> anyhow::Result<u64> {
         .sum()
 }
 
-#[doc(hidden)]
-pub use crate::compat::adc_load::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -351,6 +351,3 @@ fn arrives(original: &Path, copy: &Path) -> anyhow::Result<()> {
         Ok(())
     })
 }
-
-#[doc(hidden)]
-pub use crate::compat::adc_meeting::*;

@@ -244,6 +244,3 @@ impl Drop for PausedPod<'_> {
         }
     }
 }
-
-#[doc(hidden)]
-pub use crate::compat::kubernetes_faults::*;

@@ -427,6 +427,3 @@ impl Client {
         }
     }
 }
-
-#[doc(hidden)]
-pub use crate::compat::kv_load::*;

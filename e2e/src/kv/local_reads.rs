@@ -141,6 +141,3 @@ pub(super) async fn read_one_member(load: Arc<Load>, member: usize) -> anyhow::R
     }
     Ok(())
 }
-
-#[doc(hidden)]
-pub use crate::compat::kv_local_reads::*;

@@ -7,8 +7,8 @@ use std::{fs, io};
 
 use e2e::program::source_root;
 
-/// The top-level modules, lowest layer first. The last two are the crate's facade, like `lib.rs`.
-const LAYERS: [&str; 11] = [
+/// The top-level modules, lowest layer first. The last one is part of the crate's facade, like `lib.rs`.
+const LAYERS: [&str; 10] = [
     "contract",
     "platform",
     "storage",
@@ -19,7 +19,6 @@ const LAYERS: [&str; 11] = [
     "membership",
     "node",
     "simulation",
-    "compat",
 ];
 
 /// A module's path, such as `["raft", "network"]`. It is empty for the crate's root.

@@ -26,13 +26,12 @@ const PARAPHRASES: [(&str, &str); 11] = [
 ];
 
 /// Stored, transmitted and public names, which cannot change.
-const FIXED_NAMES: [&str; 9] = [
+const FIXED_NAMES: [&str; 8] = [
     "founding.json",
     "\"founding\"",
     "\"processors\"",
     "proto::Founding",
     "proto::Founder",
-    "const NOBODY",
     "-u nobody",
     "--user nobody",
     "--user=nobody",

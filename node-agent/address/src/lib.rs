@@ -26,7 +26,6 @@
 
 mod addresses;
 mod announcement;
-mod compat;
 mod connections;
 mod duplicate;
 mod holder;
@@ -41,8 +40,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 pub use addresses::{ADDRESSES_MAX, Addresses, InvalidAddresses};
-#[doc(hidden)]
-pub use compat::*;
 pub use connections::{Connection, OwnConnections, StaleConnections};
 pub use ipnet::IpNet;
 pub use kernel::tcp::{connections, tickle};

@@ -6,7 +6,6 @@
 //! and `etcd.rs` know a service's state.
 
 // The check is in this crate because it is compiled first, so the message appears before any follow-up errors.
-mod compat;
 #[cfg(not(any(feature = "tftp", feature = "kv", feature = "adc")))]
 compile_error!("quorate-agent needs at least one service: build it with `--features tftp`, `kv` or `adc`");
 
@@ -52,7 +51,6 @@ pub use archive::{Archive, ArchiveArgs, BackupSelection, CONTENT};
 pub use bootstrap::BootstrapArgs;
 use catalog::Catalog;
 pub use chunks::stream_of;
-pub use compat::{fetch, fetch_moment, reader};
 pub use continuous::archiver::Archiver;
 pub use continuous::changes::ChangesArgs;
 pub use continuous::timeline::RecoveryTarget;

@@ -21,7 +21,6 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 mod blocks;
-mod compat;
 mod datagram;
 mod driver;
 mod facts;
@@ -33,8 +32,6 @@ mod seeds;
 mod socket;
 mod view;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use facts::{Facts, Lifecycle};
 pub use view::{BrokenLink, Conflict, Member, State, Traffic, View};
 

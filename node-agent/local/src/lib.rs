@@ -8,7 +8,6 @@ mod agent;
 #[cfg(feature = "tftp")]
 pub mod boot;
 mod command;
-mod compat;
 mod directory;
 mod driver;
 mod import;

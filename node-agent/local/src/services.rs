@@ -17,8 +17,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-pub use crate::compat::machine_config;
-
 /// Generates the items that dispatch on the service.
 macro_rules! services {
     ($($service:ident in $file:ident;)+) => {

@@ -18,7 +18,6 @@
 //! | 2 | `platform` | clocks, threads, disk and TCP, real or simulated |
 //! | 1 | `contract` | [`State`], errors, status and option types |
 
-mod compat;
 mod contract;
 pub mod edge;
 mod member;
@@ -33,8 +32,6 @@ mod storage;
 mod tests;
 mod transport;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use contract::config::{
     CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, ExportTo,
     KeepsConfig, KeyChange, ReadLabel, RestoreConfig,

@@ -4,7 +4,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{AdcAdmissionOptions, AdcFrontends, AdcGeneralOptions, AdcLimitOptions};
-pub use crate::compat::resources::{AdcHub, AdcHubSpec, AdcRegisteredUsers};
 use crate::resources::{ClientTls, RestoreSpec, SecretKeyRef, resource};
 
 resource! {

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{KvConflicts, KvOptions};
 use crate::Bytes;
-pub use crate::compat::resources::{KvCache, KvClientTls, KvCluster, KvClusterSpec, KvTokens};
 use crate::resources::{LocalName, RestoreSpec, SchedulingSpec, SecretKeyRef, StorageSpec, resource};
 
 resource! {

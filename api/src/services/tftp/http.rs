@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::config::{HttpConfig, HttpLimits};
 use crate::config::ServerTls;
 use crate::services::options::{options, settings};
 

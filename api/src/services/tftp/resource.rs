@@ -12,7 +12,6 @@ use super::proxy_dhcp::ProxyDhcp;
 use super::sources::default_bytes_max;
 use super::uploads::UploadRule;
 use crate::Bytes;
-pub use crate::compat::resources::{TftpCache, TftpCluster, TftpClusterSpec, TftpHttp};
 use crate::resources::{
     ClientTls, LocalName, RestoreSpec, SchedulingSpec, SecretKeyRef, StorageSpec, resource,
 };

@@ -449,7 +449,8 @@ async fn timeline_that_has_lost_its_end_or_its_backups_is_not_taken_for_complete
     let refusal = async || {
         format!(
             "{:#}",
-            crate::fetch(&optional, &file, crate::Purpose::Restore)
+            Selection::from(optional.clone())
+                .fetch(&file, crate::Purpose::Restore)
                 .await
                 .unwrap_err()
         )

@@ -176,12 +176,6 @@ impl Disk {
         self.state().sim.lock().fail_sync_in = None;
     }
 
-    /// The former name of [`Disk::heal_syncs`].
-    #[doc(hidden)]
-    pub fn mend_syncs(&self) {
-        self.heal_syncs();
-    }
-
     /// Corrupts one stored byte, chosen by the random number `place`. Returns false, and changes nothing, if
     /// recovery would not notice: the byte is unused, or the damage looks like a torn write.
     pub fn damage(&self, place: u64) -> bool {

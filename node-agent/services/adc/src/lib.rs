@@ -13,7 +13,6 @@
 //! | `date.rs` | formats timestamps | no |
 //! | `server.rs` | the front: sockets, tasks and timers | yes |
 
-mod compat;
 pub mod date;
 pub mod message;
 pub mod peer;

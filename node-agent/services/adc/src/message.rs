@@ -30,9 +30,6 @@ pub use lines::{LineError, LineReader};
 pub use proxy::{ProxyHeader, proxy_header};
 pub use redirect::{PROTOCOLS, Redirects, are_addresses};
 
-#[doc(hidden)]
-pub use crate::compat::message::*;
-
 /// A line without its `\n`, checked as a whole: UTF-8, header, escapes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Message<'a> {

@@ -10,9 +10,6 @@ use crate::message::{Cid, Sid};
 use crate::session::{Reach, Unproved};
 use crate::state::{Command, Front, LinkId};
 
-#[doc(hidden)]
-pub use crate::compat::peer::*;
-
 /// A request to another member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerRequest {

@@ -27,8 +27,6 @@ use replication::{Feature, Replica, ServeError, Service, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
-#[doc(hidden)]
-pub use crate::compat::server::*;
 pub use admin::{Activities, HubAdmin, HubAdminError, Imported, Registration};
 pub use backup::BackupKey;
 pub use counters::{Metrics, StatusCounters};

@@ -35,8 +35,6 @@ use std::sync::Arc;
 use replication::{EntrySummary, LogTime, NodeId, RestoreError, State};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::compat::state::*;
 pub use accounts::FileChange;
 pub use activity::{Activity, ActivityKind};
 pub use bots::{Bot, BotMessage, BotProfile};

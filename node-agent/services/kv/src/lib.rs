@@ -8,13 +8,10 @@
 //! - `kv-store` ([`state`]): the pure state machine
 //! - `kv-api` ([`api`]): operations and responses, shared with clients
 
-mod compat;
 pub mod server;
 
-#[doc(hidden)]
-pub use compat::server::{Cache, CacheTerms};
-pub use compat::{access, outbox, peer};
 pub use kv_api as api;
 pub use kv_native::proto;
+pub use kv_requests::peer;
 pub use kv_store as state;
 pub use server::{AccessFiles, Kv, KvCacheLink, KvCacheOptions, Metrics, Options};

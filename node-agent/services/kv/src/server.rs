@@ -20,7 +20,6 @@ use replication::{Replica, ServeError, Service, Shutdown};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
-pub use crate::compat::server::*;
 pub use front::MEMBER_PORT;
 pub use kv_cache::{KvCacheLink, KvCacheOptions};
 pub use kv_requests::access::{AccessFiles, load_tokens};

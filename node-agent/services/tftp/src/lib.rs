@@ -13,17 +13,15 @@
 //! | `tftp-requests` | the settings in force, the metrics and the request log |
 //! | `tftp-server`, `tftp-http`, `tftp-proxy-dhcp` | the three front ends, none of which uses another |
 
-mod compat;
-
-pub use compat::*;
 pub use server::{
     Controls, ExplainCacheMiss, HttpOptions, HttpServer, LiveSettings, Metrics, MovingAddress, Naming,
     Options, Preview, Tftp, UploadRule, Uploads, Users, render_templates,
 };
 pub use tftp_boot::{self as boot, history};
-pub use tftp_files::{content, path, state};
-pub use tftp_protocol::{netascii, packet};
+pub use tftp_files::{content, files, path, state};
+pub use tftp_protocol::{netascii, packet, transfer, upload};
 pub use tftp_rules::boot::{BootFault, WebPort};
+pub use tftp_rules::names;
 pub use tftp_rules::template::{TemplateRequest, sheet_rows};
 pub use tftp_rules::templates::TRIAL_TIME_MAX;
 pub use tftp_sources as sources;
@@ -35,6 +33,4 @@ pub mod server {
     pub use tftp_requests::{Controls, ExplainCacheMiss, LiveSettings, Metrics};
     pub use tftp_rules::{Naming, Preview, UploadRule, Uploads, Users, render_templates};
     pub use tftp_server::{MovingAddress, Options, Tftp, bind, transfers};
-
-    pub use crate::compat::{Absent, Web};
 }

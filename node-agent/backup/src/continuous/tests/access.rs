@@ -26,7 +26,9 @@ impl Site {
     async fn restore_first_entry(&self) -> anyhow::Result<Backup> {
         let (mut from, file) = (ArchivedBackup::default(), self.dir.path().join("fetched"));
         from.archive.place = self.archive.place().into();
-        crate::fetch_moment(&from, Some(Index(1)), &file, crate::Purpose::Restore).await?;
+        let mut selection = Selection::from(from);
+        selection.to = Some(Index(1));
+        selection.fetch(&file, crate::Purpose::Restore).await?;
         Ok(Backup::read(&file)?)
     }
 

@@ -8,7 +8,6 @@
 //!
 //! A test generates `docs/openapi.json` from these types and the HTTP parser, so the generator is not in any binary.
 
-mod compat;
 pub mod http;
 #[cfg(test)]
 mod openapi;
@@ -26,9 +25,6 @@ pub use refusal::Refusal;
 pub use response::{ApiResponse, Outbox, OutboxWrite, RequestOutcome, Row};
 pub use transaction::{Comparison, Condition, STEPS_MAX, Step, Transaction};
 pub use value::Value;
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// Maximum length of a key in bytes.
 pub const KEY_BYTES_MAX: usize = 1024;

@@ -16,7 +16,6 @@
 //! on the next one, and the store applies the write only once. A request that timed out is never applied. If the outcome
 //! cannot be determined, the response has `unknown` set, and a ticket for [`Client::outcome`] and [`Client::cancel`].
 
-mod compat;
 mod lease;
 mod operations;
 mod queue;
@@ -39,9 +38,6 @@ pub use response::{Entry, KvResponse, Row};
 use session::Session;
 pub use streams::{Change, Message, Subscription, Watch};
 use transport::Transport;
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// Maximum number of writes that one client has in flight; further ones wait. A session keeps more outcomes than this,
 /// so every write in flight can be retried.

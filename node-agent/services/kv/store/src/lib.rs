@@ -21,7 +21,6 @@ mod alarms;
 mod apply;
 pub mod auth;
 mod command;
-mod compat;
 mod describe;
 mod effort;
 pub mod etcd;
@@ -57,8 +56,6 @@ use replication::{EntrySummary, Frozen, Garbage, LogTime, RestoreError, State};
 
 pub use alarms::{Alarm, AlarmKind};
 pub use command::{Change, Command, Declined, Outcome, Request};
-#[doc(hidden)]
-pub use compat::*;
 use history::History;
 pub use history::{Compacted, Event, Trace};
 pub use journal::Entry;

@@ -203,7 +203,8 @@ fn ranges_are_read_in_order() {
     }
     let keys = |prefix: &str, after: Option<&str>| -> Vec<String> {
         state
-            .range(prefix, after)
+            .keyspace
+            .range(&Span::page(prefix, after))
             .map(|(key, _)| key.to_string())
             .collect()
     };
