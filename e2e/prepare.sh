@@ -3,12 +3,12 @@
 source packaging/lib/build.sh
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-auto}
 
-# The released commits, oldest first. The API check and the upgrade tests compare with each of them.
-releases=(693aa96 cdc92fe8)
+# The commit from which a rolling upgrade must work. The upgrade tests start from it.
+last_release=6086a0ca
 
 # unpack_commit COMMIT: sets `commit_sources` to a folder with the sources of an earlier commit.
 unpack_commit() {
-    commit_sources=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/oldest/$1
+    commit_sources=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/commits/$1
     if [[ ! -d $commit_sources ]]; then
         git cat-file -e "$1^{commit}" || { echo "this needs the whole history: git fetch --unshallow" >&2; exit 1; }
         rm -rf "$commit_sources.new"

@@ -58,8 +58,8 @@ other_lints() {
     cargo deny --locked check --hide-inclusion-graph bans licenses sources
     section "shell scripts"
     command -v shellcheck >/dev/null || install_packages shellcheck
-    shellcheck --external-sources .ci/run bench/run packaging/deb e2e/bench/run e2e/package e2e/etcd.d/newest/run \
-        e2e/{semver,selection.sh,suites.sh} packaging/{release,image-root,install} packaging/{lib,release.d}/*.sh e2e/release.d/*.sh
+    shellcheck --external-sources .ci/run bench/run packaging/deb e2e/bench/run e2e/etcd.d/newest/run \
+        e2e/{selection.sh,suites.sh} packaging/{release,image-root,install} packaging/{lib,release.d}/*.sh e2e/release.d/*.sh
     section "Go"
     e2e/etcd.d/newest/run vet
     section "GitHub workflows"

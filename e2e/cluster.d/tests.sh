@@ -6,7 +6,7 @@ chaos_seed=${QUORATE_SEED:-1}
 
 # kubernetes_tests gate|full|short|long [FILTER]: `short` is `gate` and `full` together.
 kubernetes_tests() {
-    local which=$1 beside=() selected commit later_releases=()
+    local which=$1 beside=() selected
     shift
     [[ $chaos_seed =~ ^[0-9]{1,9}$ ]] || fail "QUORATE_SEED must be a number of at most 9 digits, not '$chaos_seed'"
     case $which in
@@ -24,12 +24,7 @@ kubernetes_tests() {
         install_release_tools
     fi
     if [[ $which == long && ($# -eq 0 || " $* " == *" upgrade"*) ]]; then
-        make_earlier oldest "$oldest"
-        make_earlier released "${releases[0]}"
-        later_releases=("${releases[@]:1}")
-        for commit in "${later_releases[@]}"; do
-            make_earlier "$commit" "$commit"
-        done
+        make_released_images
     fi
     section "Kubernetes tests: build"
     install_nextest
@@ -57,9 +52,6 @@ kubernetes_tests() {
     # No network from here on.
     section "Kubernetes tests"
     "${beside[@]}" cargo nextest run "${all_tests[@]}" --offline --test kubernetes --filterset "$selected" -- "$@"
-    for commit in "${later_releases[@]}"; do
-        upgrade_from "$commit" "$@"
-    done
     [[ -z ${api_server_began:-} ]] || end_losses
     if [[ ${cluster_is_ours:-} ]]; then
         section "Kubernetes: down"
@@ -151,27 +143,15 @@ make_etcdctl_image() {
         "busybox->/bin/sh" "busybox->/bin/sleep"
 }
 
-# The oldest version from which users upgrade. What it stored must open in every later one.
-oldest=4bd572f
-
-# make_earlier NAME COMMIT: makes images of that version, and keeps its sources, which have its chart.
-make_earlier() {
-    section "images of $2"
+# Makes the images of the last release, and keeps its sources, which have its chart.
+make_released_images() {
+    section "images of $last_release"
     local place=$CARGO_TARGET_DIR/images program
-    build_commit "$2"
-    export "QUORATE_${1^^}=$commit_sources"
+    build_commit "$last_release"
+    export QUORATE_RELEASED=$commit_sources
     for program in agent operator; do
-        pack "$1_$program" "/bin/quorate-$program" "$commit_programs/quorate-$program=/bin/quorate-$program"
+        pack "released_$program" "/bin/quorate-$program" "$commit_programs/quorate-$program=/bin/quorate-$program"
     done
-}
-
-# upgrade_from COMMIT [FILTER]: runs the test of an upgrade from the first release, with this release in its place.
-upgrade_from() {
-    section "Kubernetes tests: upgrade from $1"
-    local sources=QUORATE_${1^^} agent=QUORATE_IMAGE_${1^^}_AGENT operator=QUORATE_IMAGE_${1^^}_OPERATOR
-    QUORATE_RELEASED=${!sources} QUORATE_IMAGE_RELEASED_AGENT=${!agent} QUORATE_IMAGE_RELEASED_OPERATOR=${!operator} \
-        "${beside[@]}" cargo nextest run "${all_tests[@]}" --offline --test kubernetes --no-tests pass \
-        --filterset "$(named upgrade::groups_lose_no_write)" -- "${@:2}"
 }
 
 # Prints the path of a server that speaks S3. It is built once.

@@ -18,7 +18,7 @@ short_release_tests() {
 
 # long_release_tests [AGENT]: the whole release. AGENT is the agent of the commit whose package is upgraded.
 long_release_tests() {
-    local earlier=4d3834e earlier_agent=${1:-} place=$CARGO_TARGET_DIR/test-release-long
+    local earlier=${last_release:?} earlier_agent=${1:-} place=$CARGO_TARGET_DIR/test-release-long
     [[ -z $earlier_agent || -x $earlier_agent ]] || fail "$earlier_agent is not an agent's binary"
     section "release tools"
     install_release_tools
@@ -30,16 +30,16 @@ long_release_tests() {
     section "a group of amd64 and arm64 members"
     e2e/release.d/architectures.sh "$place/files"
     section "Debian package, and its upgrade from $earlier"
-    unpack_commit $earlier
+    unpack_commit "$earlier"
     # shellcheck disable=SC2154 # The functions of e2e/prepare.sh set these variables.
     if [[ -z $earlier_agent ]]; then
-        build_commit $earlier
+        build_commit "$earlier"
         earlier_agent=$commit_programs/quorate-agent
     fi
     local earlier_package
     # shellcheck disable=SC2154
-    earlier_package=$(CARGO_TARGET_DIR=$place SOURCE_DATE_EPOCH=$(git show --no-patch --format=%ct $earlier) \
-        "$commit_sources/e2e/package" "$earlier_agent")
+    earlier_package=$(CARGO_TARGET_DIR=$place SOURCE_DATE_EPOCH=$(git show --no-patch --format=%ct "$earlier") \
+        "$commit_sources/packaging/deb" "$earlier_agent")
     e2e/package.d/test.sh "$place"/files/*_amd64.deb "$earlier_package"
     section "cargo install --git"
     git clone --quiet --bare . "$place/clone.git"

@@ -29,13 +29,7 @@ impl Version {
         Self::with(source_root().to_owned(), ["operator", "agent"])
     }
 
-    /// The oldest version from which users upgrade. Only `e2e/run long kubernetes` builds it.
-    pub fn oldest() -> anyhow::Result<Self> {
-        let sources = variable("QUORATE_OLDEST").context("QUORATE_OLDEST names no sources")?;
-        Self::with(sources.into(), ["oldest_operator", "oldest_agent"])
-    }
-
-    /// The first release, 693aa96. Only `e2e/run long kubernetes` builds it.
+    /// The last release. Only `e2e/run long kubernetes` builds it.
     pub fn released() -> anyhow::Result<Self> {
         let sources = variable("QUORATE_RELEASED").context("QUORATE_RELEASED names no sources")?;
         Self::with(sources.into(), ["released_operator", "released_agent"])

@@ -1,6 +1,5 @@
-//! Upgrades the product from the oldest supported version and rolls it back. Running groups serve clients throughout,
+//! Upgrades the product from the last release and rolls it back. Running groups serve clients throughout,
 //! without a failed request.
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;
 use e2e::eventually;
@@ -33,34 +32,18 @@ fn await_version(group: &Resource<'_>, name: &str) -> anyhow::Result<()> {
 }
 
 #[test]
-fn groups_serve_through_an_upgrade_of_the_product_and_back() {
+fn groups_lose_no_write_in_an_upgrade_from_the_last_release() {
+    let (released, present) = (Version::released().unwrap(), Version::present().unwrap());
     let upgrades = [
-        (Version::present().unwrap(), "agent"),
-        (Version::oldest().unwrap(), "oldest_agent"),
-        (Version::present().unwrap(), "agent"),
+        (&present, "agent"),
+        (&released, "released_agent"),
+        (&present, "agent"),
     ];
-    let summary = serve_through(Version::oldest().unwrap(), &upgrades);
-    println!("{summary}");
-}
-
-/// `e2e/run long kubernetes` also runs this once for each later release, which it names in the first one's place.
-#[test]
-fn groups_lose_no_write_in_an_upgrade_from_the_first_release() {
-    let summary = serve_through(
-        Version::released().unwrap(),
-        &[(Version::present().unwrap(), "agent")],
-    );
-    println!("{summary}");
-}
-
-/// Installs a version, and upgrades to each of the others, which come with the name of their agent's image.
-/// Returns a summary of the clients' requests.
-fn serve_through(first: Version, upgrades: &[(Version, &str)]) -> String {
     let cluster = Cluster::connect().unwrap();
     let space = Namespace::new(&cluster, "upgrade").unwrap();
     // Install the CRDs as other tests leave them: the release must adopt CRDs that differ from its own.
     cluster.apply_file("crds").unwrap();
-    let mut release = Release::install(&space, first, &[]).unwrap();
+    let mut release = Release::install(&space, released.clone(), &[]).unwrap();
     let boot = TftpCluster::apply(&space, "boot", Traffic::GROUPS).unwrap();
     let settings = KvCluster::apply(&space, "settings", Traffic::GROUPS).unwrap();
     let lounge = AdcHub::apply(&space, "lounge", LOUNGE).unwrap();
@@ -76,5 +59,5 @@ fn serve_through(first: Version, upgrades: &[(Version, &str)]) -> String {
         }
         traffic.await_progress().unwrap();
     }
-    traffic.finish().unwrap()
+    println!("{}", traffic.finish().unwrap());
 }
