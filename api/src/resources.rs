@@ -27,11 +27,11 @@ mod upgrade;
 
 pub use crate::config::{Durability, LogFormat, Timing};
 pub use crate::services::KINDS;
-pub use crate::services::adc::resource::{AdcResource, AdcSpec, AdcUsersSpec};
-pub use crate::services::kv::resource::{KvCacheSpec, KvResource, KvSpec, KvTlsSpec, KvTokensSpec};
+pub use crate::services::adc::resource::{AdcHub, AdcHubSpec, AdcUsersSpec};
+pub use crate::services::kv::resource::{KvCacheSpec, KvCluster, KvClusterSpec, KvTlsSpec, KvTokensSpec};
 pub use crate::services::tftp::resource::{
-    ConfigMapFiles, ConfigMapKey, DirectoryFiles, HttpFile, TftpCacheSpec, TftpHttpSpec, TftpResource,
-    TftpSource, TftpSourceType, TftpSpec, VolumeFiles,
+    ConfigMapFiles, ConfigMapKey, DirectoryFiles, HttpFile, TftpCacheSpec, TftpCluster, TftpClusterSpec,
+    TftpHttpSpec, TftpSource, TftpSourceType, VolumeFiles,
 };
 pub(crate) use backup::archive_is_named;
 pub use backup::{

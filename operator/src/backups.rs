@@ -17,7 +17,7 @@ use kube::runtime::{WatchStreamExt as _, reflector, watcher};
 use kube::{Client, Resource, ResourceExt};
 use operator_api::membership::Initialization;
 use operator_api::resources::{
-    AdcResource, BackupOf, GroupKind, GroupStatus, KvResource, QuorateBackup, QuorateBackupSpec, TftpResource,
+    AdcHub, BackupOf, GroupKind, GroupStatus, KvCluster, QuorateBackup, QuorateBackupSpec, TftpCluster,
 };
 use parking_lot::Mutex;
 
@@ -195,9 +195,9 @@ async fn wait_for_crd(api: &Api<Decoded<QuorateBackup>>) {
 
 async fn reconcile(backup: Arc<QuorateBackup>, context: Arc<Context>) -> kube::Result<Action> {
     let outcome = match backup.spec.of.kind {
-        GroupKind::TftpCluster => reconciler::reconcile::<TftpResource>(&backup, &context).await,
-        GroupKind::KvCluster => reconciler::reconcile::<KvResource>(&backup, &context).await,
-        GroupKind::AdcHub => reconciler::reconcile::<AdcResource>(&backup, &context).await,
+        GroupKind::TftpCluster => reconciler::reconcile::<TftpCluster>(&backup, &context).await,
+        GroupKind::KvCluster => reconciler::reconcile::<KvCluster>(&backup, &context).await,
+        GroupKind::AdcHub => reconciler::reconcile::<AdcHub>(&backup, &context).await,
     };
     if let Err(error) = &outcome {
         let name = backup.name_any();

@@ -109,7 +109,7 @@ impl<K: Resource<DynamicType = ()>> Resource for Decoded<K> {
 
 #[cfg(test)]
 mod tests {
-    use operator_api::resources::KvResource;
+    use operator_api::resources::KvCluster;
     use serde_json::json;
 
     use super::*;
@@ -121,7 +121,7 @@ mod tests {
             {"metadata": {"name": "odd"}, "spec": {"restoreFrom": restore}, "status": {"replicas": 3}},
             {"metadata": {"name": "plain"}, "spec": {}},
         ]);
-        let list: Vec<Decoded<KvResource>> = serde_json::from_value(list).unwrap();
+        let list: Vec<Decoded<KvCluster>> = serde_json::from_value(list).unwrap();
         let [odd @ Decoded::Partly(object), Decoded::Whole(_)] = &list[..] else {
             panic!("{list:?}");
         };

@@ -18,8 +18,8 @@ use kube::{CustomResourceExt, Resource};
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, Protocol, ServerTls, ServiceSettings};
 use operator_api::resources::{
-    AdcResource, CommonSpec, GroupStatus, KvResource, LocalName, ResourceStatus, RestoreSpec, SchedulingSpec,
-    SecretKeyRef, ServiceSpec, StorageSpec, TftpResource,
+    AdcHub, CommonSpec, GroupStatus, KvCluster, LocalName, ResourceStatus, RestoreSpec, SchedulingSpec,
+    SecretKeyRef, ServiceSpec, StorageSpec, TftpCluster,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -164,9 +164,9 @@ pub(crate) trait Visitor {
 
 /// Calls the visitor for every kind.
 pub(crate) fn each(visitor: &mut impl Visitor) {
-    visitor.visit::<TftpResource>();
-    visitor.visit::<KvResource>();
-    visitor.visit::<AdcResource>();
+    visitor.visit::<TftpCluster>();
+    visitor.visit::<KvCluster>();
+    visitor.visit::<AdcHub>();
 }
 
 /// The name of a boot server's HTTP port, also with TLS.

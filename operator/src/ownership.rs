@@ -83,7 +83,7 @@ pub(crate) fn is_of_group<K: Resource>(object: &K, group: &Validated) -> bool {
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1::Secret;
-    use operator_api::resources::KvResource;
+    use operator_api::resources::KvCluster;
     use serde_json::json;
 
     use super::*;
@@ -96,7 +96,7 @@ mod tests {
 
     fn said_of(mut metadata: serde_json::Value) -> String {
         metadata["name"] = "chat-token".into();
-        let resource: KvResource = serde_json::from_value(json!({
+        let resource: KvCluster = serde_json::from_value(json!({
             "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster",
             "metadata": {"name": "chat", "namespace": "racks", "uid": "2"}, "spec": {},
         }))

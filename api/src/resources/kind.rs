@@ -32,7 +32,7 @@ impl Kind {
 ///
 /// ```ignore
 /// resource! {
-///     Echo, "EchoServer" as "EchoResource", "echoservers", "echo", "A highly available echo server.";
+///     Echo, "EchoServer", "echoservers", "echo", "A highly available echo server.";
 ///     /// The desired state of an echo server.
 ///     pub struct EchoServerSpec {
 ///         /// Limits for packets and clients.
@@ -43,7 +43,7 @@ impl Kind {
 /// ```
 macro_rules! resource {
     (
-        $service:ident, $kind:tt as $root:tt, $plural:tt, $short:tt, $about:tt;
+        $service:ident, $kind:tt, $plural:tt, $short:tt, $about:tt;
         $(#[$attribute:meta])*
         pub struct $spec:ident { $($fields:tt)* }
     ) => {
@@ -61,7 +61,6 @@ macro_rules! resource {
             group = "quorate.dev",
             version = "v1alpha1",
             kind = $kind,
-            root = $root,
             plural = $plural,
             shortname = $short,
             category = "quorate",

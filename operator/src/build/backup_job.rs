@@ -308,7 +308,7 @@ const FAILED_TTL_SECONDS: i32 = 24 * 3600;
 
 #[cfg(test)]
 mod tests {
-    use operator_api::resources::KvResource;
+    use operator_api::resources::KvCluster;
     use serde_json::{Value, json};
 
     use super::*;
@@ -319,7 +319,7 @@ mod tests {
         backup["archive"] =
             json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "c"}});
         (spec["image"], spec["backup"]) = ("agent".into(), backup);
-        let resource: KvResource = serde_json::from_value(json!({
+        let resource: KvCluster = serde_json::from_value(json!({
             "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster",
             "metadata": {"name": "settings", "namespace": "lab"}, "spec": spec,
         }))

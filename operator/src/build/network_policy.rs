@@ -92,14 +92,14 @@ fn port(number: u16, protocol: &str) -> NetworkPolicyPort {
 
 #[cfg(test)]
 mod tests {
-    use operator_api::resources::KvResource;
+    use operator_api::resources::KvCluster;
     use serde_json::{Value, json};
 
     use super::*;
     use crate::validate::{Settings, validate};
 
     fn group(policy: Value) -> Result<Validated, String> {
-        let resource: KvResource = serde_json::from_value(json!({
+        let resource: KvCluster = serde_json::from_value(json!({
             "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": "settings"},
             "spec": {"image": "agent", "tls": {"mode": "SelfIssued"}, "caches": [{"name": "a"}], "networkPolicy": policy},
         }))

@@ -1,5 +1,5 @@
 use expect_test::expect_file;
-use operator_api::resources::{AdcResource, KvResource, TftpResource};
+use operator_api::resources::{AdcHub, KvCluster, TftpCluster};
 
 use super::*;
 use crate::ip_family::IpFamily;
@@ -16,7 +16,7 @@ fn settings() -> Settings {
 }
 
 fn service(spec: serde_json::Value) -> Validated {
-    let resource: TftpResource = serde_json::from_value(serde_json::json!({
+    let resource: TftpCluster = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "TftpCluster",
         "metadata": {"name": "boot", "namespace": "racks", "uid": "11111111-1111", "generation": 4},
@@ -252,7 +252,7 @@ fn slice_is_right_for_its_leader_and_for_later_ones_only() {
 
 #[test]
 fn services_that_ask_for_no_family_have_the_clusters() {
-    let resource: TftpResource = serde_json::from_value(serde_json::json!({
+    let resource: TftpCluster = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "TftpCluster",
         "metadata": {"name": "boot", "namespace": "racks", "uid": "11111111-1111"}, "spec": {},
     }))
@@ -327,7 +327,7 @@ fn members_that_hold_addresses_have_capabilities_and_the_port_of_clients() {
 
 /// Why a TftpCluster with this specification is refused.
 fn refused(spec: &serde_json::Value) -> String {
-    let resource: TftpResource = serde_json::from_value(serde_json::json!({
+    let resource: TftpCluster = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "TftpCluster",
         "metadata": {"name": "boot", "namespace": "racks", "uid": "1"}, "spec": spec,
     }))
@@ -429,7 +429,7 @@ fn files_over_http_have_a_port_that_leads_to_every_member() {
 
 #[test]
 fn members_of_a_key_value_store_have_a_port_beside_the_leaders() {
-    let resource: KvResource = serde_json::from_value(serde_json::json!({
+    let resource: KvCluster = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "KvCluster",
         "metadata": {"name": "settings", "namespace": "racks", "uid": "11111111-1111", "generation": 1},
@@ -615,7 +615,7 @@ fn stateful_set_keeps_its_volume_size_until_it_is_recreated() {
 
 #[test]
 fn store_mounts_its_tokens_and_certificate() {
-    let resource: KvResource = serde_json::from_value(serde_json::json!({
+    let resource: KvCluster = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "KvCluster",
         "metadata": {"name": "settings", "namespace": "racks", "uid": "3"},
@@ -648,7 +648,7 @@ fn store_mounts_its_tokens_and_certificate() {
 
 #[test]
 fn caches_of_a_store_know_its_tokens_and_not_its_backup() {
-    let resource: KvResource = serde_json::from_value(serde_json::json!({
+    let resource: KvCluster = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "KvCluster",
         "metadata": {"name": "settings", "namespace": "racks", "uid": "3"},
@@ -684,7 +684,7 @@ fn caches_of_a_store_know_its_tokens_and_not_its_backup() {
 }
 
 fn hub(spec: serde_json::Value) -> Validated {
-    let resource: AdcResource = serde_json::from_value(serde_json::json!({
+    let resource: AdcHub = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "AdcHub",
         "metadata": {"name": "lounge", "namespace": "talk", "uid": "22222222-2222"},

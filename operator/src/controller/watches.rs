@@ -284,7 +284,7 @@ mod tests {
     use axum::{Json, Router};
     use futures::StreamExt;
     use kube::Config;
-    use operator_api::resources::KvResource;
+    use operator_api::resources::KvCluster;
     use tokio::net::TcpListener;
     use tokio::sync::mpsc;
     use tokio::task::JoinSet;
@@ -306,7 +306,7 @@ mod tests {
             axum::serve(port, Router::new().fallback(nothing)).await.ok();
         });
         let client = Client::try_from(Config::new(url.parse().unwrap())).unwrap();
-        let (_store, changes) = resources::<KvResource>(Api::all(client), Metrics::new().unwrap());
+        let (_store, changes) = resources::<KvCluster>(Api::all(client), Metrics::new().unwrap());
         tasks.spawn(changes.for_each(async |_| {}));
         let is_watch = |query: &String| query.contains("watch=true");
         let watch = loop {

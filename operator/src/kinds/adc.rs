@@ -5,14 +5,14 @@ use std::path::Path;
 
 use operator_api::ServiceKind;
 use operator_api::config::{AdcFrontends, AdcSettings, ServiceSettings};
-use operator_api::resources::{AdcResource, CommonSpec, ResourceStatus, RestoreSpec};
+use operator_api::resources::{AdcHub, CommonSpec, ResourceStatus, RestoreSpec};
 
 use super::{
     ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, restore, secret_mount, server_tls,
 };
 use crate::names::{PASSWORD_KEY, TOKEN_DIR};
 
-impl Group for AdcResource {
+impl Group for AdcHub {
     const SERVICE: ServiceKind = ServiceKind::Adc;
 
     fn group(&self) -> &CommonSpec {

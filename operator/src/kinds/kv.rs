@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{ConfigMapVolumeSource, Volume};
 use kube::ResourceExt as _;
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, KvSettings, ServiceSettings};
-use operator_api::resources::{CommonSpec, KvResource, LocalName, ResourceStatus, RestoreSpec, SecretKeyRef};
+use operator_api::resources::{CommonSpec, KvCluster, LocalName, ResourceStatus, RestoreSpec, SecretKeyRef};
 
 use super::{
     Caches, ClientPort, Group, Invalid, Mount, ServerCertificate, StoredFile, client_tls_mount, restore,
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::names::{TOKENS_KEY, TOKENS_OPTION, no_tokens_config_map, server_tls_secret};
 
-impl Group for KvResource {
+impl Group for KvCluster {
     const SERVICE: ServiceKind = ServiceKind::Kv;
 
     fn group(&self) -> &CommonSpec {
@@ -127,12 +127,12 @@ impl Group for KvResource {
     }
 }
 
-fn tokens_secret(store: &KvResource) -> Option<&SecretKeyRef> {
+fn tokens_secret(store: &KvCluster) -> Option<&SecretKeyRef> {
     Some(&store.spec.tokens.as_ref()?.secret_ref).filter(|secret| !secret.is_unset())
 }
 
 /// Keeps a pod closed until it has the group's configuration.
-fn no_tokens_mount(store: &KvResource) -> Mount {
+fn no_tokens_mount(store: &KvCluster) -> Mount {
     Mount {
         volume: Volume {
             name: "tokens".to_owned(),

@@ -63,7 +63,7 @@ const FILE: &str = "backup";
 #[cfg(test)]
 mod tests {
     use operator_api::MemberConfig;
-    use operator_api::resources::{AdcResource, KvResource};
+    use operator_api::resources::{AdcHub, KvCluster};
     use serde_json::json;
 
     use crate::build::{self, BuildInputs};
@@ -73,7 +73,7 @@ mod tests {
 
     /// The members' configuration, and their pods.
     fn members(from: serde_json::Value) -> (MemberConfig, serde_json::Value) {
-        members_of::<KvResource>("KvCluster", from)
+        members_of::<KvCluster>("KvCluster", from)
     }
 
     fn members_of<K: Group>(kind: &str, from: serde_json::Value) -> (MemberConfig, serde_json::Value) {
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn members_of_a_hub_find_it_there_too() {
         let from = json!({"type": "Secret", "secret": {"name": "old"}});
-        let (config, pod) = members_of::<AdcResource>("AdcHub", from.clone());
+        let (config, pod) = members_of::<AdcHub>("AdcHub", from.clone());
         assert_eq!(config.restore_from, members(from).0.restore_from);
         assert_eq!(volume(&pod).unwrap()["secret"]["secretName"], json!("old"));
     }

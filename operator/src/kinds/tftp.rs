@@ -10,14 +10,14 @@ use operator_api::Bytes;
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, FileSource, HttpSettings, ServiceSettings, TftpSettings};
 use operator_api::resources::{
-    CommonSpec, ConfigMapKey, ResourceStatus, RestoreSpec, SecretKeyRef, TftpResource, TftpSource,
+    CommonSpec, ConfigMapKey, ResourceStatus, RestoreSpec, SecretKeyRef, TftpCluster, TftpSource,
 };
 
 use super::{
     Caches, ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, secret_mount, server_tls,
 };
 
-impl Group for TftpResource {
+impl Group for TftpCluster {
     const SERVICE: ServiceKind = ServiceKind::Tftp;
 
     fn group(&self) -> &CommonSpec {
@@ -131,7 +131,7 @@ impl Group for TftpResource {
 }
 
 /// The HTTP port of a member.
-fn http(cluster: &TftpResource, listen: IpAddr) -> Result<Option<HttpSettings>, Invalid> {
+fn http(cluster: &TftpCluster, listen: IpAddr) -> Result<Option<HttpSettings>, Invalid> {
     let port = cluster.web_port()?;
     let http = cluster.spec.http.as_ref().zip(port);
     Ok(http.map(|(http, port)| {
@@ -142,7 +142,7 @@ fn http(cluster: &TftpResource, listen: IpAddr) -> Result<Option<HttpSettings>, 
     }))
 }
 
-fn users_secret(cluster: &TftpResource) -> Option<&SecretKeyRef> {
+fn users_secret(cluster: &TftpCluster) -> Option<&SecretKeyRef> {
     cluster.spec.http.as_ref()?.users_secret_ref.as_ref()
 }
 
@@ -278,7 +278,7 @@ mod tests {
                 "metadata": {"name": "boot", "generation": 2}, "status": status,
                 "spec": {"names": [{"pattern": "(a)", "to": ["$1_x", "b"]}]},
             });
-            let resource: TftpResource = serde_json::from_value(resource).unwrap();
+            let resource: TftpCluster = serde_json::from_value(resource).unwrap();
             let settings = Settings {
                 agent_image: Some("agent".to_owned()),
                 ..Settings::default()

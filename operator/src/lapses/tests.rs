@@ -296,7 +296,7 @@ fn volume_that_lists_only_field_names_holds_a_resource_without_them() {
         let resource = json!({
             "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": "store"}, "spec": spec,
         });
-        let resource: operator_api::resources::KvResource = serde_json::from_value(resource).unwrap();
+        let resource: operator_api::resources::KvCluster = serde_json::from_value(resource).unwrap();
         let group = validate(&resource, &Settings::default()).unwrap();
         Lost::since(("tokens", None), &group, None).len()
     };
@@ -312,7 +312,7 @@ fn recreated_resource_is_held_for_the_same_edits_of_its_map_file_as_a_running_on
         "metadata": {"name": "a", "namespace": "b", "uid": "c"},
         "spec": {"image": "agent", "mapFile": {"name": "map", "key": "rules"}},
     });
-    let typed: operator_api::resources::TftpResource = serde_json::from_value(resource.clone()).unwrap();
+    let typed: operator_api::resources::TftpCluster = serde_json::from_value(resource.clone()).unwrap();
     let group = validate(&typed, &Settings::default()).unwrap();
     let config = |text: &str| {
         let mut config = GroupConfig::default();

@@ -161,13 +161,13 @@ fn note(gauges: &Gauges, [namespace, kind, name]: [&str; 3], status: Option<&Gro
 mod tests {
     use kube::runtime::reflector::store;
     use kube::runtime::watcher::Event;
-    use operator_api::resources::KvResource;
+    use operator_api::resources::KvCluster;
     use prometheus::TextEncoder;
     use serde_json::json;
 
     use super::*;
 
-    fn resource(name: &str, status: serde_json::Value) -> Decoded<KvResource> {
+    fn resource(name: &str, status: serde_json::Value) -> Decoded<KvCluster> {
         serde_json::from_value(json!({
             "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster",
             "metadata": {"name": name, "namespace": "lab"}, "spec": {}, "status": status,
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn each_resource_shows_its_conditions_as_long_as_it_exists() {
-        let (resources, mut watch) = store::<Decoded<KvResource>>();
+        let (resources, mut watch) = store::<Decoded<KvCluster>>();
         let conditions = Conditions::default();
         conditions.show(resources);
         let condition = |type_: &str, status: &str| json!({"type": type_, "status": status, "reason": "R", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});

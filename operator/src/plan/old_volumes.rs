@@ -68,14 +68,14 @@ fn kind(service: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use operator_api::resources::KvResource;
+    use operator_api::resources::KvCluster;
     use serde_json::json;
 
     use super::*;
     use crate::validate::{Settings, validate};
 
     fn refused(spec: serde_json::Value, service: &str) -> String {
-        let resource: KvResource = serde_json::from_value(json!({
+        let resource: KvCluster = serde_json::from_value(json!({
             "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster",
             "metadata": {"name": "chat", "namespace": "racks", "uid": "1"}, "spec": spec,
         }))

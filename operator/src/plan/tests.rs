@@ -10,7 +10,7 @@ mod volumes;
 use std::fmt::Write as _;
 
 use operator_api::admin::{GroupMember, Identity, MemberDetail};
-use operator_api::resources::TftpResource;
+use operator_api::resources::TftpCluster;
 use operator_api::{Role, ServiceKind};
 
 use super::*;
@@ -25,7 +25,7 @@ struct World {
 }
 
 fn service(spec: serde_json::Value) -> Validated {
-    let resource: TftpResource = serde_json::from_value(serde_json::json!({
+    let resource: TftpCluster = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "TftpCluster",
         "metadata": {"name": "boot", "namespace": "racks", "uid": "1"},

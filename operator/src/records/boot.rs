@@ -13,7 +13,7 @@ use base::error_chain;
 use futures::StreamExt as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Api, Client, Resource as _};
-use operator_api::resources::{BootDevice, BootProfile, TftpResource};
+use operator_api::resources::{BootDevice, BootProfile, TftpCluster};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -188,7 +188,7 @@ async fn work(
 
 /// When the group's resource was created; `None` if it is gone or being deleted. A watch may not know that yet.
 async fn creation_of(client: &Client, key: &GroupKey) -> kube::Result<Option<Time>> {
-    let api = Api::<TftpResource>::namespaced(client.clone(), &key.namespace);
+    let api = Api::<TftpCluster>::namespaced(client.clone(), &key.namespace);
     let found = api.get_metadata_opt(&key.name).await?;
     let living = found.filter(|found| found.metadata.deletion_timestamp.is_none());
     Ok(living.and_then(|found| found.metadata.creation_timestamp))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use expect_test::expect;
 use k8s_openapi::jiff::Timestamp;
-use operator_api::resources::TftpResource;
+use operator_api::resources::TftpCluster;
 
 use super::*;
 use crate::ip_family::IpFamily;
@@ -12,7 +12,7 @@ use crate::plan::{Action, CacheSet, Pod};
 use crate::validate::{Settings, validate};
 
 fn service(annotations: serde_json::Value) -> Validated {
-    let resource: TftpResource = serde_json::from_value(serde_json::json!({
+    let resource: TftpCluster = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "TftpCluster",
         "metadata": {

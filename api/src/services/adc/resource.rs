@@ -7,14 +7,14 @@ use super::{AdcAdmissionOptions, AdcFrontends, AdcGeneralOptions, AdcLimitOption
 use crate::resources::{ClientTls, RestoreSpec, SecretKeyRef, resource};
 
 resource! {
-    Adc, "AdcHub" as "AdcResource", "adchubs", "adc",
+    Adc, "AdcHub", "adchubs", "adc",
     "A highly available ADC chat hub: users keep their slots and nicks across a failover.";
     /// The desired state of a chat hub.
     #[x_kube(
         validation = crate::resources::restore_from_stays(),
         validation = crate::resources::archive_is_named()
     )]
-    pub struct AdcSpec {
+    pub struct AdcHubSpec {
         /// The hub's name and description, its addresses, and its chat history.
         #[serde(default)]
         pub hub: AdcGeneralOptions,

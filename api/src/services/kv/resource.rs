@@ -9,7 +9,7 @@ use crate::Bytes;
 use crate::resources::{LocalName, RestoreSpec, SchedulingSpec, SecretKeyRef, StorageSpec, resource};
 
 resource! {
-    Kv, "KvCluster" as "KvResource", "kvclusters", "kvc",
+    Kv, "KvCluster", "kvclusters", "kvc",
     "A highly available, linearizable key-value store with HTTP, gRPC and etcd APIs: acknowledged writes are on a majority of disks.";
     /// The desired state of a key-value store.
     #[kube(validation = crate::resources::cache_names())]
@@ -19,7 +19,7 @@ resource! {
         validation = crate::resources::caches_have_certificates(),
         validation = quota_fits()
     )]
-    pub struct KvSpec {
+    pub struct KvClusterSpec {
         /// Limits for values, clients and storage.
         #[serde(default)]
         pub limits: KvOptions,

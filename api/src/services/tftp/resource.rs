@@ -17,7 +17,7 @@ use crate::resources::{
 };
 
 resource! {
-    Tftp, "TftpCluster" as "TftpResource", "tftpclusters", "tftp",
+    Tftp, "TftpCluster", "tftpclusters", "tftp",
     "A highly available TFTP server: running downloads continue after a failover.";
     /// The desired state of a TFTP server.
     #[kube(validation = crate::resources::cache_names())]
@@ -35,7 +35,7 @@ resource! {
             has(self.pod.volumeMounts) && self.pod.volumeMounts.exists(mount, \
             (source.directory.path + '/').startsWith(mount.mountPath + '/')))")
         .message("the `directory.path` of each source must be in one of `pod.volumeMounts`"))]
-    pub struct TftpSpec {
+    pub struct TftpClusterSpec {
         /// Limits for transfers and files.
         #[serde(default)]
         pub limits: TftpOptions,
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn the_shortest_resource_has_every_default() {
-        let spec: TftpSpec = serde_json::from_str("{}").unwrap();
+        let spec: TftpClusterSpec = serde_json::from_str("{}").unwrap();
         assert_eq!(spec.group.replicas, 3);
         assert_eq!(spec.group.storage.size.0, "2Gi");
         assert_eq!(spec.limits, TftpOptions::default());

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use operator_api::resources::{AdcResource, KvResource, TftpResource};
+use operator_api::resources::{AdcHub, KvCluster, TftpCluster};
 use regex_lite::Regex;
 use serde::Serialize;
 
@@ -147,9 +147,9 @@ fn resources_of_every_release_are_accepted_with_all_fields() {
         let rules = Validator::new().validate(schema, &resource, None);
         assert!(rules.is_ok(), "{name}: {rules:?}");
         let kept = match kind {
-            "TftpCluster" => validated::<TftpResource>(&resource),
-            "KvCluster" => validated::<KvResource>(&resource),
-            "AdcHub" => validated::<AdcResource>(&resource),
+            "TftpCluster" => validated::<TftpCluster>(&resource),
+            "KvCluster" => validated::<KvCluster>(&resource),
+            "AdcHub" => validated::<AdcHub>(&resource),
             "KvUser" => json!(KvUser::deserialize(resource).unwrap()),
             "BootProfile" => json!(BootProfile::deserialize(resource).unwrap()),
             "BootDevice" => json!(BootDevice::deserialize(resource).unwrap()),
@@ -192,9 +192,9 @@ fn operator_parses_every_enum_value_that_a_crd_allows() {
         assert_eq!(!varied.is_empty(), has_enums, "{kind}");
         for resource in varied {
             let error = match kind.as_str().unwrap() {
-                "TftpCluster" => TftpResource::deserialize(resource).err(),
-                "KvCluster" => KvResource::deserialize(resource).err(),
-                "AdcHub" => AdcResource::deserialize(resource).err(),
+                "TftpCluster" => TftpCluster::deserialize(resource).err(),
+                "KvCluster" => KvCluster::deserialize(resource).err(),
+                "AdcHub" => AdcHub::deserialize(resource).err(),
                 "KvUser" => KvUser::deserialize(resource).err(),
                 _ => QuorateBackup::deserialize(resource).err(),
             };

@@ -1,5 +1,5 @@
 use k8s_openapi::jiff::Timestamp;
-use operator_api::resources::KvResource;
+use operator_api::resources::KvCluster;
 use serde_json::json;
 
 use super::*;
@@ -14,7 +14,7 @@ fn at(time: i64) -> Time {
 /// A group of generation 1 with this schedule.
 fn group(schedule: Option<&str>) -> Validated {
     let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "c"}});
-    let resource: KvResource = serde_json::from_value(json!({
+    let resource: KvCluster = serde_json::from_value(json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster",
         "metadata": {"name": "settings", "generation": 1},
         "spec": {"image": "agent", "backup": {"schedule": schedule, "archive": archive}},
