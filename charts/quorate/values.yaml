@@ -23,8 +23,6 @@ operator:
   # Log filter (`info`, `info,kube=debug`) and log format (json or text).
   logLevel: info
   logFormat: json
-  # Never falls back to plain HTTP for the members' admin ports. Set it once no member runs 693aa96.
-  requireTls: false
   resources:
     requests:
       cpu: 50m

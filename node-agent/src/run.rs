@@ -218,7 +218,7 @@ impl Member {
             admin: JoinSet::from_iter([admin_server::server::serve(
                 listener,
                 admin_server::router(admin),
-                Some(started.config),
+                started.config,
                 stop_admin.clone(),
             )]),
             phase,

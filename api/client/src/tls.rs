@@ -24,11 +24,13 @@ use crate::transport::{RequestBody, TransportError};
 /// Maximum number of connections that are kept for further requests.
 const KEPT_MAX: usize = 32;
 
+/// An attacker who alters traffic can imitate a server without TLS, so there is no fallback to plain HTTP.
+const NO_TLS: &str = "the server does not speak TLS, so the token is not sent: check that this is a member's admin \
+                      port, and upgrade a member that is too old for TLS";
+
 /// The outcome of a handshake.
 pub(crate) enum Handshake {
     Done(Connection),
-    /// The member responds in plain HTTP, as commit 693aa96 does.
-    NoTls,
     /// The member does not know the token.
     OtherKey,
 }
@@ -88,7 +90,7 @@ impl Connections {
             Ok(stream) => stream,
             Err(error) => {
                 return match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-                    Some(Error::InvalidMessage(_)) => Ok(Handshake::NoTls),
+                    Some(Error::InvalidMessage(_)) => Err(NO_TLS.into()),
                     Some(Error::AlertReceived(_) | Error::InvalidCertificate(_)) => Ok(Handshake::OtherKey),
                     _ => Err(error.into()),
                 };

@@ -37,8 +37,7 @@ pub trait Transport: Send + Sync {
     }
 }
 
-/// HTTP/1.1 over direct TCP connections; proxy settings are ignored. A request with a token uses TLS, unless the member
-/// has none and `QUORATE_REQUIRE_TLS` is unset.
+/// HTTP/1.1 over direct TCP connections; proxy settings are ignored. A token is sent only over TLS.
 #[derive(Debug)]
 pub struct Tcp(Client<Connector, RequestBody>, Connections);
 
@@ -87,10 +86,6 @@ impl Transport for Tcp {
             {
                 match self.1.open(request.uri().clone(), &key).await? {
                     Handshake::Done(connection) => return self.1.send(connection, request).await,
-                    Handshake::NoTls if requires_tls() => {
-                        return Err(format!("the member does not speak TLS, and {REQUIRE_TLS} is set").into());
-                    }
-                    Handshake::NoTls => {}
                     // The member gets neither the token nor the body, and responds as to any wrong token.
                     Handshake::OtherKey => {
                         request
@@ -104,17 +99,6 @@ impl Transport for Tcp {
             Ok(self.0.request(request).await?)
         })
     }
-}
-
-/// The environment variable that turns the fallback to plain HTTP off.
-const REQUIRE_TLS: &str = "QUORATE_REQUIRE_TLS";
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "one switch must cover every client in the agent and the operator"
-)]
-fn requires_tls() -> bool {
-    std::env::var(REQUIRE_TLS).is_ok_and(|value| !matches!(value.as_str(), "" | "0" | "false"))
 }
 
 /// Shorter than the server's idle timeout, so that no request is sent on a connection that the server is closing.

@@ -86,10 +86,6 @@ spec:
               value: {{ .Values.operator.listen | quote }}
             - name: LOG_LEVEL
               value: {{ .Values.operator.logLevel | quote }}
-            {{- if .Values.operator.requireTls }}
-            - name: QUORATE_REQUIRE_TLS
-              value: "1"
-            {{- end }}
             - name: LOG_FORMAT
               value: {{ .Values.operator.logFormat }}
           ports:

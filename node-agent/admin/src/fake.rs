@@ -114,6 +114,18 @@ impl Control for Fake {
     }
 }
 
+/// The credentials of a member that knows [`TOKEN`], and has no peer certificate.
+pub(crate) struct OneToken;
+
+impl server::Credentials for OneToken {
+    fn token_keys(&self) -> Vec<admin_client::TokenKey> {
+        vec![admin_client::TokenKey::of_token(TOKEN.as_bytes())]
+    }
+    fn peer_tls(&self) -> Option<operator_api::config::PeerTls> {
+        None
+    }
+}
+
 /// A store for one file, in memory. When it is not the leader's, it names node 2 as the leader.
 pub(crate) struct OneFile {
     leads: bool,

@@ -38,7 +38,7 @@ impl Group {
             tasks.spawn(crate::server::serve(
                 listener,
                 crate::router(admin),
-                None,
+                crate::fake::OneToken,
                 until.clone(),
             ));
         }

@@ -122,7 +122,7 @@ mod tests {
         tasks.spawn(server::serve(
             listener,
             router(other.admin().0),
-            None,
+            crate::fake::OneToken,
             until.clone(),
         ));
         let asked = TestPage::new(Setup::new(true, "127.0.0.1:9401", &address));

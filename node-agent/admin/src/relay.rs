@@ -84,7 +84,7 @@ mod tests {
     use tower::ServiceExt as _;
 
     use super::*;
-    use crate::fake::{Setup, TOKEN};
+    use crate::fake::{OneToken, Setup, TOKEN};
     use crate::{router, server};
 
     #[tokio::test]
@@ -92,7 +92,7 @@ mod tests {
         let listener = server::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let leader = listener.local_addr().unwrap().to_string();
         let routes = |leads| router(Setup::new(leads, "127.0.0.1:1", &leader).admin().0);
-        let _server = JoinSet::from_iter([server::serve(listener, routes(true), None, Shutdown::new())]);
+        let _server = JoinSet::from_iter([server::serve(listener, routes(true), OneToken, Shutdown::new())]);
         for (path, token, expected) in [
             (format!("{leader}/v1/files"), TOKEN, 200),
             (format!("{leader}/v1/status"), "wrong", 200),
@@ -120,10 +120,10 @@ mod tests {
         let (entry, leader) = (bind().await, bind().await);
         let [own, other] = [&entry, &leader].map(|listener| listener.local_addr().unwrap().to_string());
         let [follows, leads] = [false, true].map(|leads| router(Setup::new(leads, &own, &other).admin().0));
-        let mut servers = JoinSet::from_iter([server::serve(entry, follows, None, Shutdown::new())]);
+        let mut servers = JoinSet::from_iter([server::serve(entry, follows, OneToken, Shutdown::new())]);
         servers.spawn(async move {
             drop(leader.accept().await);
-            server::serve(leader, leads, None, Shutdown::new()).await
+            server::serve(leader, leads, OneToken, Shutdown::new()).await
         });
         let group = admin_client::leader::Leader::through(own, None, Duration::from_mins(1));
         let listed = group.ask(|client, _| async move { client.files().await });

@@ -17,7 +17,6 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use member_config::LiveConfig;
 use replication::Shutdown;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -25,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio_util::either::Either;
 
 use crate::tls;
+pub use crate::tls::Credentials;
 
 /// Binds the admin port.
 pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
@@ -32,14 +32,15 @@ pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     opened.map_err(|error| anyhow!("admin.listen {address}: {}", port_refused("TCP", address, &error)))
 }
 
-/// Serves until shutdown is requested, then gives running requests `DRAIN_TIMEOUT` to finish. With `live`, the port
+/// Serves until shutdown is requested, then gives running requests `DRAIN_TIMEOUT` to finish. The port
 /// speaks TLS as well as plain HTTP.
 pub fn serve(
     listener: TcpListener,
     routes: Router,
-    live: Option<LiveConfig>,
+    credentials: impl Credentials,
     until: Shutdown,
 ) -> BoxFuture<'static, ()> {
+    let credentials: Arc<dyn Credentials> = Arc::new(credentials);
     Box::pin(async move {
         let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let mut connections = JoinSet::new();
@@ -56,9 +57,10 @@ pub fn serve(
             };
             match accepted {
                 Ok((stream, peer)) => {
-                    let (routes, live, until) = (routes.clone(), live.clone(), until.clone());
+                    let (routes, credentials, until) =
+                        (routes.clone(), Arc::clone(&credentials), until.clone());
                     connections.spawn(async move {
-                        connection(stream, peer, routes, live, until).await;
+                        connection(stream, peer, routes, credentials, until).await;
                         drop(slot);
                     });
                 }
@@ -81,16 +83,16 @@ async fn connection(
     stream: TcpStream,
     peer: SocketAddr,
     routes: Router,
-    live: Option<LiveConfig>,
+    credentials: Arc<dyn Credentials>,
     until: Shutdown,
 ) {
     front::prepare_connection(&stream, CLIENT_TIMEOUT).ok();
     let negotiated = tokio::time::timeout(HEADER_TIMEOUT, async {
         let mut first = [0];
         stream.peek(&mut first).await?;
-        anyhow::Ok(match live.filter(|_| first == [TLS_HANDSHAKE]) {
-            Some(live) => Either::Left(Box::pin(tls::accept(stream, live)).await?),
-            None => Either::Right(stream),
+        anyhow::Ok(match first {
+            [TLS_HANDSHAKE] => Either::Left(Box::pin(tls::accept(stream, credentials)).await?),
+            _ => Either::Right(stream),
         })
     });
     let stream = match negotiated.await {
@@ -167,7 +169,7 @@ mod tests {
         tasks.spawn(serve(
             listener,
             Router::new().route("/", get(async || "hello")),
-            None,
+            crate::fake::OneToken,
             until.clone(),
         ));
 

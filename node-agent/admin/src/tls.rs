@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use admin_client::TokenKey;
 use member_config::LiveConfig;
+use operator_api::config::PeerTls;
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::Acceptor;
@@ -16,15 +17,46 @@ use tokio_rustls::server::TlsStream;
 #[derive(Clone)]
 pub(super) struct Encrypted;
 
+/// What a member proves itself with. Each handshake asks again, because tokens and certificates change.
+pub trait Credentials: Send + Sync + 'static {
+    /// The keys of all valid admin tokens.
+    fn token_keys(&self) -> Vec<TokenKey>;
+
+    /// The files of the member's peer certificate, if it has one.
+    fn peer_tls(&self) -> Option<PeerTls>;
+}
+
+impl Credentials for LiveConfig {
+    fn token_keys(&self) -> Vec<TokenKey> {
+        let of_group = self
+            .keys()
+            .tokens()
+            .into_iter()
+            .map(|token| TokenKey::of_token(token.as_bytes()));
+        let scoped = self
+            .tokens()
+            .into_iter()
+            .filter_map(|token| Some(TokenKey::of_sha256(&hex::decode(token.sha256).ok()?)));
+        of_group.chain(scoped).collect()
+    }
+
+    fn peer_tls(&self) -> Option<PeerTls> {
+        self.effective().config.peer_tls.clone()
+    }
+}
+
 /// Performs the handshake with the credentials that are in force now.
-pub(super) async fn accept(stream: TcpStream, live: LiveConfig) -> anyhow::Result<TlsStream<TcpStream>> {
+pub(super) async fn accept(
+    stream: TcpStream,
+    credentials: Arc<dyn Credentials>,
+) -> anyhow::Result<TlsStream<TcpStream>> {
     let started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     let name = started
         .client_hello()
         .server_name()
         .unwrap_or_default()
         .to_owned();
-    let (chain, key) = base::blocking(move || identity(&live, name)).await??;
+    let (chain, key) = base::blocking(move || identity(&*credentials, name)).await??;
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
@@ -33,22 +65,11 @@ pub(super) async fn accept(stream: TcpStream, live: LiveConfig) -> anyhow::Resul
 }
 
 fn identity(
-    live: &LiveConfig,
+    credentials: &dyn Credentials,
     name: String,
 ) -> anyhow::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
-    let of_group = live
-        .keys()
-        .tokens()
-        .into_iter()
-        .map(|token| TokenKey::of_token(token.as_bytes()));
-    let scoped = live
-        .tokens()
-        .into_iter()
-        .filter_map(|token| Some(TokenKey::of_sha256(&hex::decode(token.sha256).ok()?)));
-    let pair = match (
-        of_group.chain(scoped).find(|key| key.server_name() == name),
-        &live.effective().config.peer_tls,
-    ) {
+    let mut keys = credentials.token_keys().into_iter();
+    let pair = match (keys.find(|key| key.server_name() == name), credentials.peer_tls()) {
         (Some(key), _) => {
             rcgen::KeyPair::from_pkcs8_der_and_sign_algo(&key.private_key().into(), &rcgen::PKCS_ED25519)?
         }

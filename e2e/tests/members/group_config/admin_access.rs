@@ -65,13 +65,13 @@ fn curl_needs_tls_and_its_own_origin(machines: &Machines, token: &str) -> anyhow
 }
 
 #[test]
-fn command_that_requires_tls_refuses_a_plain_server() -> anyhow::Result<()> {
+fn command_sends_no_token_to_a_plain_server() -> anyhow::Result<()> {
     on_three(with_http(), |machines| {
         machines.write_file(1, "token", "token".repeat(8))?;
         let words =
             "tokens ls --service tftp --wait 1 --admin 10.0.0.2:80 --token-file /var/lib/quorate/token";
         let mut listing = machines.command(1, &Vec::from_iter(words.split(' ')))?;
-        let said = String::from_utf8(listing.env("QUORATE_REQUIRE_TLS", "1").output()?.stderr)?;
+        let said = String::from_utf8(listing.output()?.stderr)?;
         ensure!(said.contains("does not speak TLS"), "{said}");
         Ok(())
     })
