@@ -113,8 +113,7 @@ impl MemberStatus {
 pub struct MemberDetail {
     /// Version of the member's binary.
     pub version: String,
-    /// The first 12 digits of the commit that the binary was built from, or `unknown`. `None` from versions that
-    /// predate this field.
+    /// The first 12 digits of the commit that the binary was built from, or `unknown`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
     /// The group's UUID; `None` before the member has joined. A member with a group but no node id keeps that group's
@@ -147,20 +146,19 @@ pub struct MemberDetail {
     /// `peerTls.certFile`, each prefixed with its length (64 bits, little-endian). `None` without TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_certificates: Option<String>,
-    /// How the member became leader. `None` if the member does not serve clients, or runs a version that predates this
-    /// field.
+    /// How the member became leader. `None` if the member does not serve clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub succession: Option<Succession>,
-    /// Uptime and memory use of the process. `None` from versions that predate this field.
+    /// Uptime and memory use of the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<ProcessUse>,
     /// The member's view of the other members (by gossip) and of edge caches. `None` if there is nothing to report.
     #[serde(default, skip_serializing_if = "tells_nothing")]
     pub neighbours: Option<Neighbours>,
-    /// The group's health as this member sees it. `None` from edge caches, and from versions that predate this field.
+    /// The group's health as this member sees it. `None` from edge caches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdict: Option<Verdict>,
-    /// Which version of the group's configuration the member runs. `None` from versions that predate this field.
+    /// Which version of the group's configuration the member runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<config::ConfigStatus>,
     /// Service-specific data for the status page, such as running transfers.

@@ -9,8 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 /// A size in bytes.
 ///
 /// It deserializes from an integer, or from a string with a binary (`Ki`, `Mi`, `Gi`, `Ti`, `Pi`) or decimal (`k`, `M`,
-/// `G`, `T`, `P`) suffix, and saturates at `u64::MAX`. It serializes as a plain integer, which agents of every version
-/// accept.
+/// `G`, `T`, `P`) suffix, and saturates at `u64::MAX`. It serializes as a plain integer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(transparent)]
 pub struct Bytes(pub u64);

@@ -18,18 +18,17 @@ pub(crate) fn keep_config_maps(
     restart_hash: fn(&Validated) -> String,
 ) {
     // Before the bootstrap there is no log, and a restore checks the rules in the file.
-    let is_supported = is_supported(observed)
-        && observed
-            .answers
-            .values()
-            .flatten()
-            .any(|status| status.node_id.is_some());
+    let has_log = observed
+        .answers
+        .values()
+        .flatten()
+        .any(|status| status.node_id.is_some());
     let keep = |pods: &mut Validated, standing: Option<&StatefulSet>| {
         let standing =
             standing.filter(|standing| standing.config_hash.as_ref() != Some(&pods.config_hash))?;
         let (fixed, whole) = standing.live_config.as_ref()?.split_once(' ')?;
         // A change that was accepted earlier stays so, even while no member responds.
-        if fixed == restart_hash(pods) && (is_supported || whole == hash(&pods.config_text)) {
+        if fixed == restart_hash(pods) && (has_log || whole == hash(&pods.config_text)) {
             pods.config_hash = standing.config_hash.clone()?;
         }
         Some(())
@@ -56,7 +55,7 @@ pub(crate) fn must_send(group: &Validated, observed: &Observed, plan: &Plan) -> 
     // New pods get the configuration from their file, unless the log has one that overrides it. A store's users are only in
     // the log, so no missing pod may hold them up.
     let replaces_pods = matches!(plan.progress.pending(), Some((UPGRADING | UPGRADE_FAILED, _)));
-    is_supported(observed) && (status.version > 0 || is_kept || may_lack_rules || !replaces_pods)
+    status.version > 0 || is_kept || may_lack_rules || !replaces_pods
 }
 
 /// Keeps a hub's TLS out of `config` until all pods mount its certificate. A hub adopts that option at once, and serves no
@@ -81,15 +80,4 @@ pub(crate) fn awaits_web_protocol(group: &Validated, observed: &Observed) -> boo
         .leader()
         .and_then(|leader| observed.pods.get(&leader.name));
     leader.map_or_else(|| observed.pods.values().any(is_former), is_former)
-}
-
-/// Whether some member responds, and all that do can read a configuration in the log.
-fn is_supported(observed: &Observed) -> bool {
-    let mut details = observed
-        .answers
-        .values()
-        .flatten()
-        .filter_map(|status| status.detail.as_ref())
-        .peekable();
-    details.peek().is_some() && details.all(|detail| detail.config.is_some())
 }

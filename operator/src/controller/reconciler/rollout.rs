@@ -71,11 +71,8 @@ impl<K: Group> GroupReconciler<'_, K> {
             .members
             .client(&self.leader()?, Some(token.to_owned()));
         for source in &tftp.sources {
-            match leader.is_source_imported(source.name()).await {
-                Ok(true) => {}
-                // The leader's version cannot tell.
-                Err(error) if error.is_not_found() => return None,
-                _ => return Some(source.name().to_owned()),
+            if !leader.is_source_imported(source.name()).await.unwrap_or(false) {
+                return Some(source.name().to_owned());
             }
         }
         None
