@@ -107,14 +107,14 @@ endpoints! {
         /// Refused if the group's archive has changes that this surviving member lacks, or cannot be read.
         CHECK_ARCHIVE: Get "/v1/recovery/archive", GROUP, timeout = Timeout::Membership;
         fn check_archive();
-        /// To any member: the progress of continuous backup; `None` if it is off. Older members respond with 404.
+        /// To any member: the progress of continuous backup; `None` if it is off.
         CONTINUOUS_BACKUP: Get "/v1/backup/continuous", Public;
         fn continuous_backup() -> Option<ContinuousStatus>;
-        /// To any member: what the group began from; `None` outside a group. Older members respond with 404.
+        /// To any member: what the group began from; `None` outside a group.
         ORIGIN: Get "/v1/backup/origin", Public;
         fn origin() -> Option<GroupOrigin>;
         /// To any member: the last log index that the group has from its backup, if it runs on machines and was restored from
-        /// elsewhere than this archive. Older members respond with 404.
+        /// elsewhere than this archive.
         RESTORED_ELSEWHERE: Get "/v1/backup/restored-elsewhere", Token(&[Backup]);
         fn restored_elsewhere(query: &ArchiveQuery) -> Option<u64>;
         /// To any member: reports on scheduled backups.
@@ -134,7 +134,7 @@ endpoints! {
         APPLY_CONFIG: Post "/v1/config", GROUP, timeout = Timeout::Membership,
             request_bytes_max = CONFIG_REQUEST_BYTES_MAX, response_bytes_max = CONFIG_RESPONSE_BYTES_MAX;
         fn apply_config(request: &ApplyConfig) -> ConfigApplied;
-        /// Changes the options of one writer. Members of commit 693aa96 respond with 404.
+        /// Changes the options of one writer.
         EDIT_CONFIG: Post "/v1/config/edit", GROUP, timeout = Timeout::Membership,
             request_bytes_max = CONFIG_REQUEST_BYTES_MAX, response_bytes_max = CONFIG_RESPONSE_BYTES_MAX;
         fn edit_config(request: &EditConfig) -> ConfigEdited;

@@ -174,14 +174,6 @@ impl AdminClient {
         self.config_version(&endpoints::VersionQuery { version }).await
     }
 
-    /// Like [`Self::check_archive`]. An older member does not compare them, and passes.
-    pub async fn compare_with_archive(&self) -> Result<(), ClientError> {
-        match self.check_archive().await {
-            Err(error) if error.is_not_found() => Ok(()),
-            compared => compared,
-        }
-    }
-
     /// `GET /v1/files`: lists the files. The flag is true if the request had no valid token, so that access rules may
     /// have hidden some files.
     pub async fn files(&self) -> Result<(Vec<FileInfo>, bool), ClientError> {

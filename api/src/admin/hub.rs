@@ -179,9 +179,8 @@ pub struct HubImportReport {
     /// The counts and the conflicts.
     #[serde(flatten)]
     pub imported: HubImported,
-    /// The new operators and owners. `None` from a leader that predates this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub privileged: Option<Vec<HubAccount>>,
+    /// The new operators and owners.
+    pub privileged: Vec<HubAccount>,
 }
 
 /// The body of `POST /v1/adc/accounts/rename`, sent to the leader. The account keeps its class and password.

@@ -29,7 +29,7 @@ pub fn verify_state(service: ServiceKind, backup: &Backup) -> anyhow::Result<()>
 fn verify_hub(backup: &Backup) -> anyhow::Result<()> {
     use replication::BackupHook as _;
     let state = decode::<adc::state::AdcState>(backup)?.snapshot();
-    let hub = adc::server::BackupKey::new(Some(adc::server::PasswordKey([0; 32])));
+    let hub = adc::server::BackupKey::new(Some(adc::vault::Vault::new(&[0; 32]).into()));
     hub.adopt(state.into(), backup.header.secret.as_deref())
         .map(drop)
         .map_err(anyhow::Error::msg)

@@ -72,7 +72,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     if args.list || args.remove.is_some() {
         return Ok(());
     }
-    // Members of older versions keep no record, which matters only to a caller that relies on it.
+    // The backup is good without the record, which matters only to a caller that monitors its age.
     let recorded = record(&args, true)
         .await
         .context("the backup is complete, but the group has not recorded that");

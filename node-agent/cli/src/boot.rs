@@ -223,11 +223,10 @@ impl Profile {
     /// # Errors
     /// When neither this machine nor the group has iPXE, or the group refuses a file or the profile.
     pub async fn store(mut self, leader: Leader) -> anyhow::Result<()> {
-        // A mistyped name or an older group must show before any upload.
+        // A mistyped name must show before any upload.
         crate::devices::check_known(&leader, &self.devices).await?;
-        // The assignment marks the profile too, but only after it has replaced the one that devices boot, and it may fail. An
-        // older group refuses the mark, so the request has it only where that matters.
-        self.record.installs |= self.once && profiles::is_permanent(&leader, &self.name.to_string()).await?;
+        // The assignment marks the profile too, but only after it has replaced the one that devices boot, and it may fail.
+        self.record.installs |= self.once;
         let stored = BootFiles::read(leader).await?;
         if let Some(loaders) = &self.loaders {
             if self.secure_boot.is_none() {

@@ -123,7 +123,7 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
         Command::Diff { file } => {
             let (group, edit) = args.read(file, check).await?;
             let is_stale = warn_without_leader(&group).await?;
-            let (preview, _) = change::preview(newest(&group, None).await?.1, edit).await?;
+            let preview = change::preview(newest(&group, None).await?.1, edit).await?;
             change::explain(&preview)?;
             if !preview.changes.is_empty() {
                 code = ExitCode::from(EXIT_DIFFERS);
@@ -150,9 +150,7 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
         }
         Command::FormerRules { drop } => former_rules(&args.group().await?, *drop).await?,
         Command::History => history(&args.group().await?, args.json).await?,
-        Command::Rollback { version, yes } => {
-            change::rollback(&args.group().await?, *version, *yes, check).await?
-        }
+        Command::Rollback { version, yes } => change::rollback(&args.group().await?, *version, *yes).await?,
     };
     output::stdout().write_all(&base::bytes::unescape(&text))?;
     Ok(code)
@@ -267,10 +265,9 @@ async fn show(
         ""
     };
     writeln!(output::stderr(), "version {}{source}", shown.version)?;
-    // Older members record no origins.
     let version = Some(shown.version);
-    let origins = member.config_origins(&VersionQuery { version }).await;
-    for (option, writers) in origins.unwrap_or_default() {
+    let origins = member.config_origins(&VersionQuery { version }).await?;
+    for (option, writers) in origins {
         writeln!(
             output::stderr(),
             "  {}: from {}",

@@ -18,9 +18,7 @@ use crate::listing;
 use crate::output;
 use crate::table;
 use crate::target::Target;
-pub(crate) use records::{
-    Editor, check_known, edits, explain_older_group, list, report, warn_of_problem, warn_of_waiting,
-};
+pub(crate) use records::{Editor, check_known, edits, list, report, warn_of_problem, warn_of_waiting};
 
 /// The arguments of `quorate-agent devices`.
 #[derive(Debug, clap::Args)]
@@ -65,11 +63,11 @@ pub async fn fetch(leader: &Leader, query: &DevicesQuery) -> anyhow::Result<Devi
         .await
 }
 
-/// The stages of the shown devices that boot from the group. An older group has none.
+/// The stages of the shown devices that boot from the group.
 async fn stages(source: &Leader, shown: &Devices) -> anyhow::Result<String> {
-    warn_of_waiting(&list(source, Selection::Waiting).await.unwrap_or_default())?;
+    warn_of_waiting(&list(source, Selection::Waiting).await?)?;
     let macs = Vec::from_iter(shown.devices.iter().filter_map(|device| device.mac.as_ref()));
-    let mut recent = list(source, Selection::Recent).await.unwrap_or_default();
+    let mut recent = list(source, Selection::Recent).await?;
     recent.retain(|device| {
         let mut identifiers = device
             .identifiers

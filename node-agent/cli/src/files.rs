@@ -31,7 +31,6 @@ use crate::listing;
 use crate::output;
 use crate::table;
 use crate::target::Target;
-pub(crate) use removal::is_not_found;
 
 /// The arguments of `quorate-agent files`.
 #[derive(Debug, clap::Args)]

@@ -2,7 +2,6 @@
 //! them.
 
 mod import;
-pub(crate) mod scripts;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -98,20 +97,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             profile,
             devices,
             once,
-        } => {
-            return match assign(&leader, (&profile, once), &devices).await {
-                Err(refusal) if profile == "local" && !once => {
-                    scripts::cancel(&leader, &devices, true, refusal).await
-                }
-                assigned => assigned,
-            };
-        }
-        Command::Unassign { devices } => {
-            return match unassign(&leader, &devices).await {
-                Err(refusal) => scripts::cancel(&leader, &devices, false, refusal).await,
-                unassigned => unassigned,
-            };
-        }
+        } => return assign(&leader, (&profile, once), &devices).await,
+        Command::Unassign { devices } => return unassign(&leader, &devices).await,
         Command::Import { sheet } => return crate::progress::shown(import::run(&leader, &sheet)).await,
         Command::Rm { profile } => {
             let name = &profile.to_string();
@@ -168,13 +155,6 @@ pub(crate) async fn assign(
     warn_of_proxy_dhcp(leader, devices.iter().any(needs_answer_all)).await
 }
 
-/// Whether a device boots this profile every time.
-pub(crate) async fn is_permanent(leader: &Leader, profile: &str) -> anyhow::Result<bool> {
-    let devices = devices::list(leader, Selection::All).await?;
-    let mut assignments = devices.iter().filter_map(|device| device.assignment.as_ref());
-    Ok(assignments.any(|own| own.profile == profile && !own.once))
-}
-
 /// Asks before a profile that installs is assigned permanently, which is what a forgotten `--once` does.
 async fn confirm_every_boot(leader: &Leader, name: &str) -> anyhow::Result<()> {
     // `local` and stored scripts have no record, and the assignment reports any other error.
@@ -229,8 +209,7 @@ async fn unassign(leader: &Leader, devices: &[DeviceName]) -> anyhow::Result<()>
 async fn list(leader: &Leader, is_json: bool) -> anyhow::Result<String> {
     let stored = leader
         .ask(|client, _| async move { client.boot_profiles().await })
-        .await;
-    let stored = stored.map_err(devices::explain_older_group)?;
+        .await?;
     let mut records = devices::list(leader, Selection::All).await?;
     records.retain(|device| device.assignment.is_some());
     if is_json {

@@ -73,7 +73,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let survivor = survivor.map_err(|why| anyhow!(why))?;
     let (client, name) = (client(survivor), &survivor.name);
     if !args.ignore_archive {
-        let compared = client.compare_with_archive().await;
+        let compared = client.check_archive().await;
         compared.with_context(|| format!("{name} is not recovered without --ignore-archive"))?;
     }
     let report = recovery::quarantine_report(survivor);

@@ -116,9 +116,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     output::stdout().write_all(text.as_bytes())?;
     if is_running {
-        let (code, note) = exit_code(args.json, args.check, worst);
-        output::stderr().write_all(note.as_bytes())?;
-        return Ok(ExitCode::from(code));
+        return Ok(ExitCode::from(exit_code(args.json, args.check, worst)));
     }
     let dir = group::resolve_dir(first_dir.as_deref())?;
     // Only a member's own data directory has a lock file at its top.
@@ -136,20 +134,16 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-/// The exit code if a member responds, and a note for standard error. `worst` is the worst health of any group.
-const fn exit_code(json: bool, check: bool, worst: Option<GroupHealth>) -> (u8, &'static str) {
+/// The exit code if a member responds. `worst` is the worst health of any group.
+const fn exit_code(json: bool, check: bool, worst: Option<GroupHealth>) -> u8 {
     match worst {
-        Some(GroupHealth::Down) if check => (EXIT_DOWN, ""),
         // With `--json` alone, the caller evaluates the verdicts itself.
-        Some(GroupHealth::Down) if !json => (EXIT_DOWN, DOWN_NOTE),
-        Some(GroupHealth::Degraded) if check => (EXIT_DEGRADED, ""),
-        _ => (0, ""),
+        Some(GroupHealth::Down) if check || !json => EXIT_DOWN,
+        Some(GroupHealth::Degraded) if check => EXIT_DEGRADED,
+        _ => 0,
     }
 }
 
-/// Earlier versions exited with 0 without a quorum. This tells the author of a script why it fails now.
-const DOWN_NOTE: &str = "quorate-agent: a group is down, so the exit code is 3; `status --json` exits with 0 if any \
-                         member responds\n";
 /// The exit code when a group is down. 2 is taken by usage errors.
 const EXIT_DOWN: u8 = 3;
 /// The exit code of `--check` when a group is degraded.
@@ -667,10 +661,10 @@ mod tests {
     }
 
     #[test]
-    fn plain_status_of_a_down_group_exits_with_3_and_names_the_form_that_exits_with_0() {
+    fn plain_status_of_a_down_group_exits_with_3_and_json_with_0() {
         let exit = |json, check| exit_code(json, check, Some(GroupHealth::Down));
-        assert_eq!(exit(false, false), (3, DOWN_NOTE));
-        assert_eq!(exit(true, false), (0, ""));
-        assert_eq!(exit(true, true), (3, ""));
+        assert_eq!(exit(false, false), 3);
+        assert_eq!(exit(true, false), 0);
+        assert_eq!(exit(true, true), 3);
     }
 }

@@ -2,7 +2,6 @@
 
 use std::io::Write as _;
 
-use admin_client::ClientError;
 use admin_client::leader::Leader;
 use operator_api::admin::tokens::{AdminToken, TokenScope};
 use sha2::{Digest as _, Sha256};
@@ -42,16 +41,6 @@ enum Command {
     },
 }
 
-/// Runs the command.
-pub async fn run(args: Args) -> anyhow::Result<()> {
-    request(args).await.map_err(
-        |error| match error.downcast_ref().is_some_and(ClientError::is_not_found) {
-            true => anyhow::anyhow!("tokens need all members upgraded"),
-            false => error,
-        },
-    )
-}
-
 /// Draws a token, stores its digest in the group, and returns it.
 pub(crate) async fn create(group: &Leader, name: String, scope: TokenScope) -> anyhow::Result<String> {
     let secret = hex::encode(rand::random::<[u8; 32]>());
@@ -62,7 +51,8 @@ pub(crate) async fn create(group: &Leader, name: String, scope: TokenScope) -> a
     Ok(secret)
 }
 
-async fn request(args: Args) -> anyhow::Result<()> {
+/// Runs the command.
+pub async fn run(args: Args) -> anyhow::Result<()> {
     let service = args.target.service(None).await?;
     let group = args.target.leader(service)?;
     let text = match &args.command {

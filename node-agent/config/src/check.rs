@@ -18,14 +18,12 @@ pub type ServiceCheck = fn(&Effective, reads_files: bool) -> anyhow::Result<Chec
 pub struct Checked {
     /// A mistake that earlier versions accepted. A member starts with it and raises an alarm, but a change is refused.
     pub flaw: Option<String>,
-    /// Valid options that had another meaning in earlier versions.
-    pub warnings: Vec<String>,
 }
 
 impl Checked {
-    /// Turns a flaw into an error, and otherwise returns the warnings.
-    pub(crate) fn refuse_flaw(self) -> anyhow::Result<Vec<String>> {
-        self.flaw.map_or(Ok(self.warnings), |flaw| Err(anyhow!(flaw)))
+    /// Turns a flaw into an error.
+    pub(crate) fn refuse_flaw(self) -> anyhow::Result<()> {
+        self.flaw.map_or(Ok(()), |flaw| Err(anyhow!(flaw)))
     }
 }
 

@@ -25,7 +25,7 @@ pub struct Document {
     pub named: BTreeSet<String>,
     /// Whether it is a member's whole file.
     pub is_member_file: bool,
-    /// Its options that had another meaning in earlier versions.
+    /// What the file states, but the group does not store.
     pub warnings: Vec<String>,
 }
 
@@ -97,7 +97,8 @@ fn group_config(
     // A witness's or an edge cache's file lacks the members' options.
     let is_member = fields.get("cache").is_none() && fields.get("role").is_none_or(|role| role == "member");
     let is_member_file = is_member && (fields.get("seeds").is_some() || fields.get("peer").is_some());
-    let mut warnings = warnings(&group, kind, service_check)?;
+    validate(&group, kind, service_check)?;
+    let mut warnings = Vec::new();
     let listen = fields["service"]["http"]["listen"]
         .as_str()
         .and_then(|listen| listen.parse::<SocketAddr>().ok());
@@ -115,12 +116,8 @@ fn group_config(
     })
 }
 
-/// Validates a configuration as for any machine, and returns its warnings.
-pub fn warnings(
-    group: &GroupConfig,
-    kind: ServiceKind,
-    service_check: ServiceCheck,
-) -> anyhow::Result<Vec<String>> {
+/// Validates a configuration as for any machine.
+fn validate(group: &GroupConfig, kind: ServiceKind, service_check: ServiceCheck) -> anyhow::Result<()> {
     let anywhere: MemberConfig = crate::file::typed(any_machine(kind))?;
     service_check(
         &Effective::of(&anywhere, Some(group), &Writers::default(), Part::Member)?,

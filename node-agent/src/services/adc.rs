@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use adc::message::are_addresses;
-use adc::server::{BackupKey, Extras, HubAdmin, LiveSettings, StatusCounters, Tls};
+use adc::server::{BackupKey, HubAdmin, LiveSettings, StatusCounters, Tls};
 use adc::session::bot::ban_target;
 use adc::session::{About, Hybrid, Policy, Rate, Rates, Settings};
 use adc::state::{BanTarget, Class, Limits};
@@ -19,6 +19,7 @@ use base::TextInput;
 use member_config::Effective;
 use operator_api::Bytes;
 use operator_api::config::{AdcClass, AdcFloodLimits, AdcFrontends, AdcRate, AdcSettings, ServiceSettings};
+use replication::Service as _;
 use tokio::sync::{oneshot, watch};
 
 use super::{Checked, Inputs, Member, Started, serve, start_node};
@@ -34,16 +35,10 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let adc = of(&effective)?;
     let vault = passwords::vault(config.keys());
     let (first, users) = live_settings(Inputs::all(&effective))?;
-    replica.set_backup_hook(Arc::new(BackupKey::with_vault(vault.clone())));
+    replica.set_backup_hook(Arc::new(BackupKey::new(vault.clone())));
     let (socket, client_address) = client_socket(&mut member, adc)?;
     let metrics = Metrics::register(member.registry).context("registering metrics")?;
-    let hub =
-        watch::Sender::new(HubAdmin::new(replica.clone(), first.limits, None).with_vault(vault.clone()));
-    let options = Options {
-        listen: client_address,
-        socket,
-        ..options(adc, first.clone(), metrics.clone())
-    };
+    let hub = watch::Sender::new(HubAdmin::new(replica.clone(), first.limits, vault.clone()));
     let (settings, users) = (watch::Sender::new(Arc::new(first)), watch::Sender::new(users));
     let (may_open, is_allowed) = oneshot::channel();
     let follow_users = admin::follow_users_file(hub.subscribe(), config.clone(), users.subscribe(), may_open);
@@ -51,20 +46,24 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let stranded = passwords::report_stranded(hub.borrow().clone(), replica.health());
     let follow_users = async { tokio::join!(follow_users, resealing, stranded).0 };
     let (stop, live) = (member.until.clone(), settings.subscribe());
-    let mut extras = Extras::default();
     let virtual_ips = watch::Sender::new(virtual_ips_of(&effective));
-    extras.virtual_ips = virtual_ips.subscribe();
     let policy = watch::Sender::new(Arc::new(policy_of(adc)?));
-    extras.policy = policy.subscribe();
-    (extras.configure, extras.vault) = (Some(set::configure(config.clone())), vault);
-    let (own_certificate, ports) = (extras.own_certificate.subscribe(), options.ports());
-    let served = serve(Adc::serve_with_extras(
-        options,
-        live.clone(),
-        extras,
-        replica.clone(),
-        member.until,
-    ));
+    let options = Options {
+        listen: client_address,
+        socket,
+        member_listen: adc.member_listen,
+        leader_only: adc.frontends == AdcFrontends::Leader,
+        live: live.clone(),
+        policy: policy.subscribe(),
+        virtual_ips: virtual_ips.subscribe(),
+        own_certificate: watch::Sender::new(None),
+        configure: Some(set::configure(config.clone())),
+        vault,
+        threads: adc.limits.threads.into(),
+        metrics: metrics.clone(),
+    };
+    let (own_certificate, ports) = (options.own_certificate.subscribe(), options.ports());
+    let served = serve(Adc::serve(options, replica.clone(), member.until));
     let (member_address, shown) = (adc.member_listen, StatusCounters::new(metrics));
     Ok(Started {
         node,
@@ -140,40 +139,17 @@ fn virtual_ips_of(effective: &Effective) -> Vec<std::net::IpAddr> {
 pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
     let adc = of(inputs.effective)?;
     policy_of(adc)?;
-    let mut checked = Checked::default();
-    if let (_, Some(file)) = live_settings(inputs)? {
-        checked.flaw = admin::read_users(&file, adc.admission.exact_nicks)?.flaw;
-    }
-    Ok(checked)
+    let file = live_settings(inputs)?.1;
+    let users = file.map(|file| admin::read_users(&file, adc.admission.exact_nicks));
+    Ok(Checked {
+        flaw: users.transpose()?.and_then(|users| users.flaw),
+    })
 }
 
 fn of(effective: &Effective) -> anyhow::Result<&AdcSettings> {
     match &effective.config.service {
         ServiceSettings::Adc(adc) => Ok(adc),
         other => Err(anyhow!("field service.kind cannot change to {}", other.kind())),
-    }
-}
-
-fn options(adc: &AdcSettings, live: LiveSettings, metrics: Metrics) -> Options {
-    Options {
-        listen: adc.listen,
-        socket: None,
-        member_listen: adc.member_listen,
-        leader_only: adc.frontends == AdcFrontends::Leader,
-        limits: live.limits,
-        settings: live.settings,
-        connections_max: live.connections_max,
-        connections_per_address_max: live.connections_per_address_max,
-        line_bytes_max: live.line_bytes_max,
-        send_queue_bytes_max: live.send_queue_bytes_max,
-        slow_reader_max: live.slow_reader_max,
-        keep_alive: live.keep_alive,
-        history_lines_on_join: live.history_lines_on_join,
-        password_key: None,
-        proxies: live.proxies,
-        tls: live.tls,
-        threads: adc.limits.threads.into(),
-        metrics,
     }
 }
 

@@ -4,7 +4,6 @@ mod cache;
 mod gauges;
 
 use std::convert::Infallible;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use kv::{AccessFiles, Kv, Metrics, Options};
 use member_config::{Effective, LiveConfig};
 use operator_api::Bytes;
 use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvSettings, ServiceSettings};
+use replication::Service as _;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -49,14 +49,19 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         listen: client_address,
         socket,
         cache: cache.as_ref().map(|(cache, _)| cache.clone()),
-        ..options(kv, member.data_dir, &live.borrow(), (metrics, shown.clone()))
+        member_listen: kv.member_listen,
+        live: live.clone(),
+        outbox_file: member.data_dir.join("outbox"),
+        access: access_files(kv),
+        metrics,
+        shown: shown.clone(),
     };
     let gauges = Gauges::new(replica.clone(), live.clone())?;
     registry
         .register(Box::new(gauges))
         .context("registering metrics")?;
-    let (state, member_address, limits) = (replica.clone(), kv.member_listen, live.clone());
-    let served = serve(Kv::serve_with(options, live, replica.clone(), member.until));
+    let (state, member_address, limits) = (replica.clone(), kv.member_listen, live);
+    let served = serve(Kv::serve(options, replica.clone(), member.until));
     let (running, checked) = (shown.clone(), check_access_files(config.clone(), shown.clone()));
     let started = Started {
         node,
@@ -176,32 +181,11 @@ fn quota(wanted: Bytes) -> u64 {
 // A full store must fit into a snapshot, including its MVCC history, which adds up to a quarter of the quota.
 const _: () = assert!(KV_STORAGE_BYTES_MAX.0 / 4 * 5 < replication::STATE_BYTES_MAX);
 
-/// The options that follow from the configuration alone.
-fn options(
-    kv: &KvSettings,
-    data_dir: &Path,
-    live: &LiveSettings,
-    (metrics, shown): (Metrics, StatusHandle),
-) -> Options {
+fn access_files(kv: &KvSettings) -> AccessFiles {
     let tls = kv.tls.as_ref();
-    Options {
-        listen: kv.listen,
-        socket: None,
-        member_listen: kv.member_listen,
-        value_bytes_max: live.value_bytes_max,
-        quota_bytes: live.quota_bytes,
-        connections_max: live.connections_max,
-        doubt: live.doubt,
-        policies: live.policies.clone(),
-        outbox_file: data_dir.join("outbox"),
-        access: AccessFiles {
-            tokens: None,
-            tls: tls.map(|tls| (tls.cert_file.clone(), tls.key_file.clone())),
-            client_ca: kv.client_ca_file.clone(),
-        },
-        metrics,
-        shown,
-        cache: None,
+    AccessFiles {
+        tls: tls.map(|tls| (tls.cert_file.clone(), tls.key_file.clone())),
+        client_ca: kv.client_ca_file.clone(),
     }
 }
 

@@ -24,12 +24,12 @@ use listenfd::ListenFd;
 use member_config::{LiveConfig, Setup};
 use operator_api::MemberConfig;
 use operator_api::config::{LOCAL_ROOT, TftpSettings};
-use replication::{Node, Replica, ServeError, Shutdown, VolatileTable};
+use replication::{Node, Replica, ServeError, Service as _, Shutdown, VolatileTable};
 use tftp::content::ContentStore;
 use tftp::files::{ContentRestorer, Files};
 use tftp::sources::{PendingSources, Sources};
 use tftp::state::TftpState;
-use tftp::{Controls, HttpOptions, HttpServer, LiveSettings, Metrics, MovingAddress, Options, Tftp};
+use tftp::{Controls, HttpOptions, HttpServer, Metrics, MovingAddress, Options, Tftp};
 use tokio::sync::watch;
 
 use super::{Checked, Inputs, Member, Started, serve, start_node};
@@ -53,25 +53,30 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let metrics = Metrics::register(registry).context("registering metrics")?;
     let first = settings::live(Inputs::all(&effective))?;
     first.naming.restrict_caches(&files);
-    let options = Options {
-        // In a pod, clients send to a Service's address, which the Kubernetes nodes translate (NAT) to the leader's
-        // address.
-        address_moves: moving_address(config, member.route)?,
-        absent: cache.as_ref().map(|(cache, _)| cache::absent(cache.clone())),
-        ..options(tftp, socket, (&files, store), (&first, metrics.clone()))
-    };
     let (updates, settings) = watch::channel(Arc::new(first));
     let controls = Controls {
         settings,
         read_only: member.read_only,
     };
+    let options = Options {
+        listen: tftp.listen,
+        socket,
+        // In a pod, clients send to a Service's address, which the Kubernetes nodes translate (NAT) to the leader's
+        // address.
+        address_moves: moving_address(config, member.route)?,
+        files: files.clone(),
+        store,
+        controls: controls.clone(),
+        absent: cache.as_ref().map(|(cache, _)| cache::absent(cache.clone())),
+        metrics: metrics.clone(),
+    };
     let configured = settings::sources(&effective, false)?;
     let sources = Sources::new(configured, LOCAL_ROOT, &files, &replica, registry)?;
     let sources = sources.removing_orphans_if(Arc::new(move || *member.are_sources_agreed.borrow()));
     let lacks = lacks(files.clone(), sources.pending(), replica.volatile());
-    let web = web(tftp, member.sockets, &options, &replica)?.map(|web| web.with_controls(controls.clone()));
+    let web = web(tftp, member.sockets, &options, &replica)?;
     let web = serve_web(web, member.until.clone());
-    let service = Tftp::serve_with(options, controls.clone(), replica.clone(), member.until);
+    let service = Tftp::serve(options, replica.clone(), member.until);
     let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
     let shown = replica.clone();
     let admin = Adapter::new(
@@ -119,7 +124,7 @@ fn keep_boot_records(
     if is_cache {
         return Box::pin(std::future::pending());
     }
-    let migration = tftp::boot::migrate::run(files.clone(), replica.clone());
+    let migration = tftp::boot::legacy::convert(files.clone(), replica.clone());
     let alarm = tftp::boot::missing::report(replica.clone());
     Box::pin(async { tokio::join!(migration, alarm).0 })
 }
@@ -160,11 +165,10 @@ fn passed_socket(
 }
 
 pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
-    let (tftp, live) = (settings::of(inputs.effective)?, settings::live(inputs)?);
+    settings::live(inputs)?;
     settings::sources(inputs.effective, inputs.reads_files)?;
     Ok(Checked {
-        flaw: tftp.flaw(),
-        warnings: naming::warnings(tftp, &live.naming.names),
+        flaw: settings::of(inputs.effective)?.flaw(),
     })
 }
 
@@ -213,8 +217,6 @@ fn web(
         listen: http.listen,
         socket,
         tls: tls.map(|tls| (tls.cert_file.clone(), tls.key_file.clone())),
-        lists_directories: http.limits.list_directories,
-        connections_max: usize::try_from(http.limits.connections_max).unwrap_or(usize::MAX),
     };
     Ok(Some(HttpServer::new(http, options, replica.clone())))
 }
@@ -223,32 +225,6 @@ async fn serve_web(web: Option<HttpServer>, until: Shutdown) -> Result<(), Serve
     match web {
         Some(web) => web.serve(until).await,
         None => Ok(()),
-    }
-}
-
-/// Builds the service options that do not depend on Kubernetes or on the edge cache role.
-fn options(
-    tftp: &TftpSettings,
-    socket: Option<UdpSocket>,
-    (files, store): (&Files, ContentStore),
-    (live, metrics): (&LiveSettings, Metrics),
-) -> Options {
-    Options {
-        listen: tftp.listen,
-        socket,
-        address_moves: None,
-        files: files.clone(),
-        store,
-        sessions_max: live.sessions_max,
-        sessions_per_client_max: live.sessions_per_client_max,
-        limits: live.limits,
-        block_size_max: live.block_size_max,
-        fragments: live.fragments,
-        window_size_max: live.window_size_max,
-        naming: live.naming.clone(),
-        uploads: live.uploads.clone(),
-        absent: None,
-        metrics,
     }
 }
 

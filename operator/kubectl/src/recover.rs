@@ -53,7 +53,7 @@ pub(crate) async fn recover(client: &Client, selection: &Selection, args: &Args)
     let survivor = survivor.map_err(|why| anyhow!(why))?;
     let (name, pod) = (&survivor.name, member(client, &group, &survivor.name));
     if !args.ignore_archive {
-        let compared = pod.admin(&token).compare_with_archive().await;
+        let compared = pod.admin(&token).check_archive().await;
         compared.with_context(|| format!("{name} is not recovered without --ignore-archive"))?;
     }
     let request = Recover {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use adc::message::fold_nick;
+use admin_client::AdminClient;
 use admin_client::leader::Leader;
-use admin_client::{AdminClient, ClientError};
 use anyhow::{Context as _, ensure};
 use operator_api::admin::hub::{HubBot, HubDone};
 use operator_api::admin::tokens::TokenScope;
@@ -62,7 +62,7 @@ impl Profile {
 /// Runs the command, and returns its output.
 pub(super) async fn run(leader: &Leader, command: Command, json: bool) -> anyhow::Result<String> {
     let printed = |done: HubDone| format!("{}\n", base::printable(&done.done));
-    let text = match command {
+    match command {
         Command::Ls => super::list(leader, AdminClient::hub_bots, json, render).await,
         Command::Add(profile) => add(leader, profile).await,
         Command::Set(profile) => set(leader, profile).await.map(printed),
@@ -73,13 +73,7 @@ pub(super) async fn run(leader: &Leader, command: Command, json: bool) -> anyhow
                 .await
                 .map(printed)
         }
-    };
-    text.map_err(
-        |error| match error.downcast_ref().is_some_and(ClientError::is_not_found) {
-            true => anyhow::anyhow!("bots need all members upgraded"),
-            false => error,
-        },
-    )
+    }
 }
 
 /// Creates the token last, so that a failure leaves no valid one behind, and the command can be repeated.

@@ -62,7 +62,7 @@ pub(super) async fn run(leader: &Leader, args: &Args) -> anyhow::Result<()> {
     let forbidden = forbid_nicks(leader, &mut found, args.dry_run).await?;
 
     let (mut out, verb) = (output::stdout(), if args.dry_run { "would add" } else { "added" });
-    for HubAccount { nick, class } in report.privileged.unwrap_or_else(|| privileged(request)) {
+    for HubAccount { nick, class } in report.privileged {
         writeln!(out, "{verb} the {class} {}", base::printable(&nick))?;
     }
     for nick in forbidden {
@@ -128,20 +128,6 @@ fn read_text(found: &mut Found, name: &str, bytes: Vec<u8>, levels: luadch::Leve
     }
     uhub::read_text(found, name, &text);
     Ok(())
-}
-
-/// All operators and owners in the files, for a leader that is too old to name the new ones.
-fn privileged(request: &HubImport) -> Vec<HubAccount> {
-    let accounts = request
-        .accounts
-        .iter()
-        .filter(|account| account.class != "registered");
-    accounts
-        .map(|account| HubAccount {
-            nick: account.nick.clone(),
-            class: account.class.clone(),
-        })
-        .collect()
 }
 
 /// Bans each target for the time that its ban has left. Returns how many bans are new, and how many the hub had.

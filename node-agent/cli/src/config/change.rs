@@ -8,7 +8,7 @@ use admin_client::{AdminClient, ClientError};
 use anyhow::{Context as _, ensure};
 use base::printable;
 use futures::future::join_all;
-use member_config::{ServiceCheck, document, effects};
+use member_config::effects;
 use operator_api::admin::config::{
     ApplyConfig, ConfigApplied, ConfigEdited, ConfigShown, EditConfig, OptionChange, Writer,
 };
@@ -39,25 +39,10 @@ pub(super) struct Terms {
     try_for: Option<Duration>,
 }
 
-/// What an edit would do, and whether the member can merge it. Those of commit 693aa96 replace all options instead.
-pub(super) async fn preview(
-    member: AdminClient,
-    mut edit: EditConfig,
-) -> Result<(ConfigEdited, bool), ClientError> {
+/// What an edit would do.
+pub(super) async fn preview(member: AdminClient, mut edit: EditConfig) -> Result<ConfigEdited, ClientError> {
     edit.dry_run = true;
-    match member.edit_config(&edit).await {
-        Err(error) if error.is_not_found() => {
-            // A version that cannot be decrypted may be replaced, without a preview.
-            let current = member.config(None).await;
-            Ok((
-                current
-                    .map(|current| replacement(&current, &edit.config))
-                    .unwrap_or_default(),
-                false,
-            ))
-        }
-        preview => Ok((preview?, true)),
-    }
+    member.edit_config(&edit).await
 }
 
 fn replacement(current: &ConfigShown, wanted: &GroupConfig) -> ConfigEdited {
@@ -95,7 +80,7 @@ pub(super) fn explain(preview: &ConfigEdited) -> std::io::Result<()> {
         let writers = Writer::list(&preview.kept.values().flatten().copied().collect());
         writeln!(
             output::stderr(),
-            "note: this keeps {kept}, from {writers}, although earlier releases reset omitted options; set an option to null to reset it"
+            "note: this keeps {kept}, from {writers}: set an option to null to reset it"
         )?;
     }
     warn(&Vec::from_iter(
@@ -117,11 +102,7 @@ fn confirm(preview: &ConfigEdited, yes: bool) -> anyhow::Result<bool> {
 }
 
 pub(super) async fn apply(group: &Leader, mut edit: EditConfig, terms: &Terms) -> anyhow::Result<String> {
-    let (preview, merges) = group.read(|client| preview(client, edit.clone())).await?;
-    ensure!(
-        merges || edit.writer == Writer::Apply && terms.try_for.is_none(),
-        "`config edit` and --try need all members upgraded"
-    );
+    let preview = group.read(|client| preview(client, edit.clone())).await?;
     let confirmed = confirm(&preview, terms.yes)?.then_some(preview.version);
     edit.if_version = terms.if_version.or(edit.if_version).or(confirmed);
     edit.comment = terms.comment.clone().unwrap_or(edit.comment);
@@ -130,9 +111,6 @@ pub(super) async fn apply(group: &Leader, mut edit: EditConfig, terms: &Terms) -
         .map(|time| time.as_secs().try_into())
         .transpose()
         .context("--try is too long")?;
-    if !merges {
-        return replace(group, Some(edit.config), edit.if_version, edit.comment).await;
-    }
     let edit = &edit;
     let edited = group
         .ask(|client, _| async move { client.edit_config(edit).await })
@@ -154,12 +132,7 @@ pub(super) async fn apply(group: &Leader, mut edit: EditConfig, terms: &Terms) -
     Ok(text)
 }
 
-pub(super) async fn rollback(
-    group: &Leader,
-    version: Option<u64>,
-    yes: bool,
-    check: ServiceCheck,
-) -> anyhow::Result<String> {
+pub(super) async fn rollback(group: &Leader, version: Option<u64>, yes: bool) -> anyhow::Result<String> {
     let history = group
         .read(|client| async move { client.config_history().await })
         .await?;
@@ -171,9 +144,6 @@ pub(super) async fn rollback(
     let version =
         version.unwrap_or_else(|| last_change.map_or(1.max(current - 1), |revision| revision.version - 1));
     let (wanted, _) = newest(group, Some(version)).await?;
-    let kind = wanted.config.kind().context("the version names no service")?;
-    // The leader decides whether the version is valid: this binary may be older, or lack the service.
-    warn(&document::warnings(&wanted.config, kind, check).unwrap_or_default())?;
     // The current version may be unreadable, which is a reason to roll back.
     if let Ok((current, _)) = newest(group, None).await {
         let mut preview = replacement(&current, &wanted.config);
@@ -188,26 +158,10 @@ pub(super) async fn rollback(
         }
         confirm(&preview, yes)?;
     }
-    let config = (!wanted.is_from_files).then_some(wanted.config);
-    replace(
-        group,
-        config,
-        Some(current),
-        format!("rollback to version {version}"),
-    )
-    .await
-}
-
-async fn replace(
-    group: &Leader,
-    config: Option<GroupConfig>,
-    if_version: Option<u64>,
-    comment: String,
-) -> anyhow::Result<String> {
     let request = &ApplyConfig {
-        config,
-        if_version,
-        comment,
+        config: (!wanted.is_from_files).then_some(wanted.config),
+        if_version: Some(current),
+        comment: format!("rollback to version {version}"),
     };
     let applied = group
         .ask(|client, _| async move { client.apply_config(request).await })

@@ -2,7 +2,6 @@
 
 use std::io::Write as _;
 
-use admin_client::ClientError;
 use admin_client::leader::Leader;
 use anyhow::Context;
 use base::printable;
@@ -57,7 +56,7 @@ impl<'a> Editor<'a> {
                 .leader
                 .ask(|client, _| async move { client.edit_boot_devices(body).await })
                 .await;
-            edited.extend(match sent.map_err(explain_older_group) {
+            edited.extend(match sent {
                 sent if dry_run || edited.is_empty() => sent?,
                 sent => {
                     sent.with_context(|| format!("only the first {} devices were changed", edited.len()))?
@@ -95,22 +94,12 @@ pub(crate) async fn list(leader: &Leader, only: Selection) -> anyhow::Result<Vec
         let query = &BootDevicesQuery { after, only };
         let page = leader
             .ask(|client, _| async move { client.boot_devices(query).await })
-            .await;
-        let page = page.map_err(explain_older_group)?;
+            .await?;
         let is_last = page.len() < PAGE_DEVICES_MAX || only == Selection::Recent;
         devices.extend(page);
         if is_last {
             return Ok(devices);
         }
-    }
-}
-
-/// Explains status 404 for a route that every current member has.
-pub(crate) fn explain_older_group(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast_ref().is_some_and(ClientError::is_not_found) {
-        true => error
-            .context("the leader runs an older version: upgrade all members, or use that version's command"),
-        false => error,
     }
 }
 

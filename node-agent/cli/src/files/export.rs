@@ -45,7 +45,6 @@ pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyh
     let (mut files, is_filtered) = with_prefix(leader, prefix).await?;
     base::progress::expect(files.iter().map(|file| file.size).sum());
     ensure!(!is_filtered, "nothing is exported, because {FILTERED}");
-    crate::profiles::scripts::add_records(leader, prefix, &mut files).await?;
     ensure!(
         !files.is_empty(),
         "the group has no file with the prefix `{prefix}`"

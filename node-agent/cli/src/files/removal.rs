@@ -40,6 +40,6 @@ pub(super) async fn remove_prefix(leader: &Leader, prefix: &str) -> anyhow::Resu
     Ok(files.len())
 }
 
-pub(crate) fn is_not_found(error: &anyhow::Error) -> bool {
+fn is_not_found(error: &anyhow::Error) -> bool {
     error.downcast_ref().is_some_and(ClientError::is_not_found)
 }

@@ -17,12 +17,11 @@ mod settings;
 mod tls;
 mod worker;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use front::ConnectionLimit;
-use futures::future::BoxFuture;
+use futures::FutureExt as _;
 use replication::{Feature, Replica, ServeError, Service, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
@@ -30,12 +29,12 @@ use tokio_util::task::TaskTracker;
 pub use admin::{Activities, HubAdmin, HubAdminError, Imported, Registration};
 pub use backup::BackupKey;
 pub use counters::{Metrics, StatusCounters};
-pub use settings::{Configure, Extras, LiveSettings};
+pub use settings::{Configure, LiveSettings};
 pub use tls::Tls;
 
-use crate::session::Settings;
-use crate::state::{AdcState, BanTarget, Class, Limits, Order, OrderError, folded};
-use crate::vault::{KEY_BYTES, Vault};
+use crate::session::Policy;
+use crate::state::{AdcState, Class, Limits, Order, OrderError, folded};
+use crate::vault::Vault;
 use accept::Acceptor;
 use counters::Counters;
 use peer_client::PeerClient;
@@ -44,8 +43,7 @@ use worker::{TO_HUB_MAX, WorkerHandle};
 /// Maximum number of worker threads when their number is derived from the CPU count.
 const THREADS_MAX: usize = 8;
 
-/// Options of the ADC hub service. Every number must be positive, unless its field documents a meaning for 0.
-#[derive(Debug)]
+/// Options of the ADC hub service.
 pub struct Options {
     /// The TCP address for clients.
     pub listen: SocketAddr,
@@ -55,64 +53,22 @@ pub struct Options {
     pub member_listen: Option<SocketAddr>,
     /// Whether only the leader accepts clients.
     pub leader_only: bool,
-    /// Limits that the replicated state enforces.
-    pub limits: Limits,
-    /// Settings shared by all client sessions.
-    pub settings: Settings,
-    /// Maximum number of connections of this member at the same time.
-    pub connections_max: u32,
-    /// Maximum number of connections of one address at the same time; 0: no limit.
-    pub connections_per_address_max: u32,
-    /// Maximum number of bytes of a line that a client sends. Longer lines are dropped.
-    pub line_bytes_max: usize,
-    /// Maximum number of bytes queued for sending to one user. The limit grows to 4 KiB times the hub's user count if
-    /// that is more.
-    pub send_queue_bytes_max: usize,
-    /// A user that reads nothing for this long is disconnected.
-    pub slow_reader_max: Duration,
-    /// Idle time after which a user is sent an empty keep-alive line. A dead connection is closed after about the same
-    /// time.
-    pub keep_alive: Duration,
-    /// Number of chat history lines sent to each user at login.
-    pub history_lines_on_join: usize,
-    /// The key that encrypts passwords at rest. Without it, no account can be registered.
-    pub password_key: Option<PasswordKey>,
-    /// Networks of load balancers, whose connections start with a PROXY header.
-    pub proxies: Vec<BanTarget>,
-    /// The certificate for `adcs://`. Without it the hub makes its own, if it has a `password_key`.
-    pub tls: Option<Tls>,
+    /// The options that may change. Each new value takes effect at once, and disconnects no user.
+    pub live: watch::Receiver<Arc<LiveSettings>>,
+    /// The rights of each class, and the filters.
+    pub policy: watch::Receiver<Arc<Policy>>,
+    /// The virtual IPs. Their users are told to reconnect when the leader changes.
+    pub virtual_ips: watch::Receiver<Vec<IpAddr>>,
+    /// Receives the certificate that the hub has made, while it serves that one.
+    pub own_certificate: watch::Sender<Option<Tls>>,
+    /// Carries out `+set` on the leader. Without it the command is refused.
+    pub configure: Option<Configure>,
+    /// Encrypts passwords at rest. Without it, no account can be registered.
+    pub vault: Option<Arc<Vault>>,
     /// Number of worker threads that serve connections; 0: one per CPU, at most 8.
     pub threads: usize,
     /// Counters of this member for Prometheus.
     pub metrics: Metrics,
-}
-
-impl Options {
-    fn live(&self) -> LiveSettings {
-        LiveSettings {
-            limits: self.limits,
-            settings: self.settings.clone(),
-            connections_max: self.connections_max,
-            connections_per_address_max: self.connections_per_address_max,
-            line_bytes_max: self.line_bytes_max,
-            send_queue_bytes_max: self.send_queue_bytes_max,
-            slow_reader_max: self.slow_reader_max,
-            keep_alive: self.keep_alive,
-            history_lines_on_join: self.history_lines_on_join,
-            proxies: self.proxies.clone(),
-            tls: self.tls.clone(),
-        }
-    }
-}
-
-/// The key that encrypts passwords at rest.
-#[derive(Clone)]
-pub struct PasswordKey(pub [u8; KEY_BYTES]);
-
-impl std::fmt::Debug for PasswordKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("PasswordKey(secret)")
-    }
 }
 
 /// The ADC hub, as a service that is replicated by Raft.
@@ -122,39 +78,14 @@ impl Service for Adc {
     type Options = Options;
     type State = AdcState;
 
-    async fn serve(options: Options, replica: Replica<AdcState>, until: Shutdown) -> Result<(), ServeError> {
-        let live = watch::channel(Arc::new(options.live())).1;
-        Self::serve_with(options, live, replica, until).await
-    }
-}
-
-impl Adc {
-    /// Like [`Service::serve`], with the settings of `live` instead of those in `options`. Each new value takes effect
-    /// at once, and disconnects no user.
-    ///
-    /// # Errors
-    /// When a thread cannot be started.
-    pub async fn serve_with(
+    fn serve(
         options: Options,
-        live: watch::Receiver<Arc<LiveSettings>>,
         replica: Replica<AdcState>,
         until: Shutdown,
-    ) -> Result<(), ServeError> {
-        Self::serve_with_extras(options, live, Extras::default(), replica, until).await
-    }
-
-    /// Like [`Adc::serve_with`], with further inputs.
-    ///
-    /// # Errors
-    /// When a thread cannot be started.
-    pub fn serve_with_extras(
-        options: Options,
-        live: watch::Receiver<Arc<LiveSettings>>,
-        extras: Extras,
-        replica: Replica<AdcState>,
-        until: Shutdown,
-    ) -> BoxFuture<'static, Result<(), ServeError>> {
-        Box::pin(async move {
+    ) -> impl Future<Output = Result<(), ServeError>> + Send {
+        // The box keeps the server's code in this crate, instead of compiling it again in the caller's.
+        async move {
+            let live = options.live.clone();
             let counters = Arc::new(Counters::new(options.metrics.clone()));
             let common = Arc::new(live.borrow().for_workers(counters.clone()));
             let (to_hub, from_workers) = mpsc::channel(TO_HUB_MAX);
@@ -169,7 +100,7 @@ impl Adc {
             live.borrow().set_limit(&limit);
             let acceptor = Acceptor::new(limit.clone(), replica.clone(), counters.clone(), orders, is_ready);
             let health = replica.health();
-            let (link, from_peers) = PeerClient::new(replica.clone(), extras.configure.clone());
+            let (link, from_peers) = PeerClient::new(replica.clone(), options.configure.clone());
             let parts = hub::Parts {
                 replica,
                 link,
@@ -177,11 +108,10 @@ impl Adc {
                 workers,
                 from_workers,
                 live: live.clone(),
-                vault: extras
-                    .vault
-                    .clone()
-                    .or_else(|| Some(Arc::new(Vault::new(&options.password_key.as_ref()?.0)))),
-                extras,
+                vault: options.vault.clone(),
+                policy: options.policy.clone(),
+                virtual_ips: options.virtual_ips.clone(),
+                own_certificate: options.own_certificate.clone(),
                 counters,
                 ready,
                 tasks: TaskTracker::new(),
@@ -193,7 +123,8 @@ impl Adc {
                 () = hub::run(parts, &until) => {}
             }
             Ok(())
-        })
+        }
+        .boxed()
     }
 }
 

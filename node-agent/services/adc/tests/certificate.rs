@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use adc::server::Tls;
+use adc::server::{LiveSettings, Tls};
 use adc::session::{About, Rate, Rates, Settings};
 use adc::state::{AdcState, Limits};
 use adc::{Adc, Metrics, Options};
@@ -18,6 +18,7 @@ use prometheus::Registry;
 use replication::{Durability, Node, NodeOptions, Service as _, Shutdown, Timing};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use tokio::sync::watch;
 use uuid::Uuid;
 
 /// Timeout of every wait. It is generous enough for any machine.
@@ -54,11 +55,7 @@ fn settings() -> Settings {
 }
 
 fn options(socket: std::net::TcpListener, tls: Tls) -> Options {
-    Options {
-        listen: socket.local_addr().unwrap(),
-        socket: Some(socket),
-        member_listen: None,
-        leader_only: false,
+    let live = LiveSettings {
         limits: Limits {
             users_max: 10,
             reserved_places: 0,
@@ -77,9 +74,20 @@ fn options(socket: std::net::TcpListener, tls: Tls) -> Options {
         slow_reader_max: TIMEOUT,
         keep_alive: TIMEOUT,
         history_lines_on_join: 0,
-        password_key: None,
         proxies: Vec::new(),
         tls: Some(tls),
+    };
+    Options {
+        listen: socket.local_addr().unwrap(),
+        socket: Some(socket),
+        member_listen: None,
+        leader_only: false,
+        live: watch::channel(Arc::new(live)).1,
+        policy: watch::channel(Arc::default()).1,
+        virtual_ips: watch::channel(Vec::new()).1,
+        own_certificate: watch::Sender::new(None),
+        configure: None,
+        vault: None,
         threads: 1,
         metrics: Metrics::register(&Registry::new()).unwrap(),
     }

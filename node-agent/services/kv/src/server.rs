@@ -10,12 +10,11 @@ pub mod simulated;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use front::{ConnectionLimit, Connections, LeaderPort, Listener};
-use futures::future::BoxFuture;
+use futures::FutureExt as _;
 use kv_requests::RequestSettings;
-use kv_store::{KvState, Policy};
+use kv_store::KvState;
 use replication::{Replica, ServeError, Service, Shutdown};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
@@ -29,7 +28,7 @@ pub use kv_requests::{EtcdSettings, LiveSettings};
 use layers::Layers;
 use listener::ClientConnection;
 
-/// Options of the service. All numbers are greater than 0.
+/// Options of the service.
 #[derive(Debug)]
 pub struct Options {
     /// The TCP address that only the current leader serves.
@@ -39,20 +38,11 @@ pub struct Options {
     pub socket: Option<std::net::TcpListener>,
     /// The TCP address that this member always serves, whether or not it is the leader.
     pub member_listen: SocketAddr,
-    /// Maximum size of a value, in bytes.
-    pub value_bytes_max: usize,
-    /// Storage quota, in bytes. A write that would exceed it is refused.
-    pub quota_bytes: u64,
-    /// Maximum number of client connections, on both addresses together.
-    pub connections_max: usize,
-    /// How long past its timeout a client waits for an undecided write before the response is `unknown`.
-    pub doubt: Duration,
-    /// Conflict policies by key prefix; the longest matching prefix applies. A policy decides what happens to a queued
-    /// offline write if a quorum has written the key in the meantime.
-    pub policies: Vec<(String, Policy)>,
+    /// The limits and tokens. Each new value takes effect at once, and closes no connection.
+    pub live: watch::Receiver<LiveSettings>,
     /// The file in which this member queues offline writes.
     pub outbox_file: PathBuf,
-    /// The files with the client tokens and the TLS certificate for both addresses.
+    /// The files with the TLS certificate for both addresses.
     pub access: AccessFiles,
     /// The registered metrics, which the service updates.
     pub metrics: Metrics,
@@ -64,19 +54,6 @@ pub struct Options {
 }
 
 impl Options {
-    fn live(&self) -> Result<LiveSettings, ServeError> {
-        let tokens = self.access.tokens.as_deref().map(|file| load_tokens(file.into()));
-        Ok(LiveSettings {
-            value_bytes_max: self.value_bytes_max,
-            quota_bytes: self.quota_bytes,
-            connections_max: self.connections_max,
-            doubt: self.doubt,
-            policies: self.policies.clone(),
-            tokens: tokens.transpose().map_err(ServeError)?,
-            etcd: std::sync::Arc::default(),
-        })
-    }
-
     fn settings(&self, live: LiveSettings) -> RequestSettings {
         RequestSettings {
             live,
@@ -97,25 +74,14 @@ impl Service for Kv {
     type Options = Options;
     type State = KvState;
 
-    async fn serve(options: Options, replica: Replica<KvState>, until: Shutdown) -> Result<(), ServeError> {
-        let live = watch::channel(options.live()?).1;
-        Self::serve_with(options, live, replica, until).await
-    }
-}
-
-impl Kv {
-    /// Like [`Service::serve`], with the limits and tokens of `live` instead of those in `options`. Each new value takes
-    /// effect at once, and closes no connection.
-    ///
-    /// # Errors
-    /// When the certificate or the outbox cannot be read, or the member's port cannot be bound.
-    pub fn serve_with(
+    fn serve(
         options: Options,
-        mut live: watch::Receiver<LiveSettings>,
         replica: Replica<KvState>,
         until: Shutdown,
-    ) -> BoxFuture<'static, Result<(), ServeError>> {
-        Box::pin(async move {
+    ) -> impl Future<Output = Result<(), ServeError>> + Send {
+        // The box keeps the server's code in this crate, instead of compiling it again in the caller's.
+        async move {
+            let mut live = options.live.clone();
             let tasks = TaskTracker::new();
             // The start reads the disk. A borrow that lasted through a stall would block the sender's thread.
             let first = live.borrow_and_update().clone();
@@ -162,6 +128,7 @@ impl Kv {
                 .ended(listener::IDLE_LINGER + listener::DRAIN_TIMEOUT)
                 .await;
             Ok(())
-        })
+        }
+        .boxed()
     }
 }

@@ -21,7 +21,7 @@ use tftp::files::{FileLimits, Files};
 use tftp::path::FilePath;
 use tftp::state::TftpState;
 use tftp::transfer::Limits;
-use tftp::{Metrics, MovingAddress, Options, Tftp, UploadRule, Uploads};
+use tftp::{Controls, LiveSettings, Metrics, MovingAddress, Options, Tftp, UploadRule, Uploads};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -278,25 +278,7 @@ async fn start_member(
         }),
         files: files.clone(),
         store,
-        sessions_max: 10,
-        sessions_per_client_max: 10,
-        limits: Limits {
-            retransmissions_max: 5,
-            idle_max: PATIENCE,
-        },
-        block_size_max: 1468,
-        fragments: false,
-        window_size_max: 8,
-        naming: Arc::default(),
-        uploads: Uploads {
-            rules: vec![UploadRule {
-                prefix: "up/".to_owned(),
-                overwrite: false,
-                from: Vec::new(),
-                leader_only: false,
-            }],
-            bytes_max: 1 << 20,
-        },
+        controls: controls(),
         absent: None,
         metrics: Metrics::register(&Registry::new()).unwrap(),
     };
@@ -594,4 +576,34 @@ async fn upload_continues_from_a_remapped_port_after_a_failover() {
     let (version, _) = new.files.get(&path).await.unwrap();
     assert_eq!(version.size, 2 * BLOCK_BYTES as u64 + 3);
     group.stop().await;
+}
+
+fn controls() -> Controls {
+    let settings = LiveSettings {
+        sessions_max: 10,
+        sessions_per_client_max: 10,
+        limits: Limits {
+            retransmissions_max: 5,
+            idle_max: PATIENCE,
+        },
+        block_size_max: 1468,
+        fragments: false,
+        window_size_max: 8,
+        naming: Arc::default(),
+        uploads: Uploads {
+            rules: vec![UploadRule {
+                prefix: "up/".to_owned(),
+                overwrite: false,
+                from: Vec::new(),
+                leader_only: false,
+            }],
+            bytes_max: 1 << 20,
+        },
+        lists_directories: false,
+        http_connections_max: 1,
+    };
+    Controls {
+        settings: watch::channel(Arc::new(settings)).1,
+        read_only: watch::channel(false).1,
+    }
 }

@@ -181,7 +181,7 @@ impl Adapter {
             class: class.name().to_owned(),
         });
         let mut report = HubImportReport::default();
-        report.privileged = Some(privileged.collect());
+        report.privileged = privileged.collect();
         report.imported = HubImported {
             accounts: imported.accounts,
             bans: imported.bans,

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 type Read = fn(&KvState) -> u64;
 
 /// Name, help text, and how the value is read from the state.
-const VALUES: [(&str, &str, Read); 6] = [
+const VALUES: [(&str, &str, Read); 5] = [
     ("quorate_kv_keys", "Keys of the store.", |state| {
         state.keys() as u64
     }),
@@ -31,11 +31,6 @@ const VALUES: [(&str, &str, Read); 6] = [
     ("quorate_kv_leases", "Leases that are held.", |state| {
         state.leases() as u64
     }),
-    (
-        "quorate_kv_outbox_dropped",
-        "The same as quorate_kv_outbox_dropped_total, under its former name.",
-        KvState::dropped,
-    ),
 ];
 
 /// Creates a fresh counter with the value `count` for each scrape. A Prometheus counter cannot be set, only increased,

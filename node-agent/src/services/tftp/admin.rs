@@ -1,7 +1,6 @@
 //! Connects the group's files to the admin API (`/v1/files`).
 
 mod boot;
-mod scripts;
 mod trash;
 
 use std::io;
@@ -219,7 +218,7 @@ impl FileStore for Adapter {
                 let after = after.as_deref().unwrap_or_default();
                 let files = state.files_after(after);
                 let files = files.map(|(path, version)| info(path, version, state.origin(path)));
-                scripts::listed(state, after, files.take(PAGE_FILES_MAX).collect())
+                files.take(PAGE_FILES_MAX).collect()
             };
             // The first page is a linearizable read, so that a file that was just uploaded is listed. A follower's copy
             // may be stale, so a follower refuses the request and names the leader.
@@ -299,15 +298,6 @@ impl FileStore for Adapter {
             // The client may have picked this member because it was the leader a moment ago, so catch up before
             // reading.
             self.replica.caught_up().await;
-            let record = |state: &TftpState| {
-                state
-                    .lookup(&path)
-                    .is_none()
-                    .then(|| scripts::file(state, path.as_str()))?
-            };
-            if let Some((info, script)) = self.replica.local(record) {
-                return Ok((info, futures::stream::iter([Ok(script.into())]).boxed()));
-            }
             let (version, bytes) = self.files.get(&path).await.map_err(|error| match error {
                 GetError::NotFound(_) if self.replica.is_joining() => {
                     FileError::Unavailable("this member does not have its group's data yet".to_owned())
@@ -355,9 +345,6 @@ impl FileStore for Adapter {
             };
             match removed {
                 Ok(()) => Ok(()),
-                Err(RemoveError::NotFound(path)) if source.is_none() => {
-                    self.remove_script(path.as_str()).await
-                }
                 Err(RemoveError::NotFound(path)) => Err(FileError::NotFound(path.as_str().to_owned())),
                 Err(RemoveError::Propose(error)) => Err(propose_error(error)),
             }

@@ -49,20 +49,6 @@ pub(super) fn naming(
     Ok(naming.with_template_workers(template_worker))
 }
 
-/// Names each `refuse` rule that admits uploads, which earlier versions refused. `writeOnly` shows that this is intended.
-pub(super) fn warnings(tftp: &TftpSettings, names: &Names) -> Vec<String> {
-    let uploads = tftp.uploads.iter().filter(|upload| !upload.write_only);
-    let warnings = uploads.filter_map(|upload| {
-        Some(format!(
-            "names: rule {} refuses the whole upload prefix `{}`, so it stops downloads but admits uploads: set \
-             `writeOnly` on the upload rule to confirm that, or append `.*$` to the pattern to stop uploads too",
-            names.hiding_rule(&upload.prefix)? + 1,
-            upload.prefix.escape_debug()
-        ))
-    });
-    warnings.collect()
-}
-
 /// The command that starts this binary as a template worker. `/proc/self/exe` still refers to the running version after
 /// a package upgrade has replaced the file.
 fn template_worker() -> Command {

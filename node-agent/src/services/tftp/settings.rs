@@ -43,10 +43,6 @@ pub(super) fn reconfigure(
             Some(flaw) => health.trouble(HEALTH_PART, flaw),
             None => health.well(HEALTH_PART),
         }
-        // These options are valid, so an alarm would degrade a group that works as intended.
-        for warning in naming::warnings(tftp, &live.naming.names) {
-            tracing::warn!("{warning}");
-        }
         files.set_limits(file_limits(tftp));
         live.naming.restrict_caches(&files);
         settings.send_replace(Arc::new(live));

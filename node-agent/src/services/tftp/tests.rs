@@ -55,20 +55,3 @@ fn a_mistake_is_refused_with_its_line() {
         );
     }
 }
-
-#[test]
-fn refusal_that_admits_uploads_gets_a_warning_unless_they_are_write_only() {
-    let warnings = |pattern: &str, write_only: bool| {
-        let fields = serde_json::json!({"service": {
-            "uploads": [{"prefix": "crash/"}, {"prefix": "backup/", "writeOnly": write_only}],
-            "names": [{"pattern": "^keys/", "refuse": true}, {"pattern": pattern, "refuse": true}],
-        }});
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, fields.to_string()).unwrap();
-        read(file.path(), ServiceKind::Tftp, check).unwrap().warnings
-    };
-    let named = warnings("^backup/", false).concat();
-    assert!(named.contains("rule 2") && named.contains("`backup/`"), "{named}");
-    assert!(warnings("^backup/", true).is_empty());
-    assert!(warnings("^backup/.*$", false).is_empty());
-}

@@ -27,8 +27,7 @@ pub(super) async fn upload(
     files: Vec<ImportedFile>,
     imported: &mut Imported,
 ) -> anyhow::Result<Vec<ImportedFile>> {
-    // An older leader refuses even an empty archive.
-    if files.len() < FILES_MIN || send(leader, Vec::new(), None).await?.is_none() {
+    if files.len() < FILES_MIN {
         return Ok(files);
     }
     let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);

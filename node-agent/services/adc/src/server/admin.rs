@@ -13,7 +13,7 @@ use replication::{Leadership, NodeId, ProposeError, Replica};
 pub use activities::Activities;
 pub use import::Imported;
 
-use super::{PasswordKey, orders_for, renaming};
+use super::{orders_for, renaming};
 use crate::state::{
     Account, AdcState, Class, Command, Limits, Order, OrderError, Outcome, SealedPassword, folded,
 };
@@ -86,19 +86,13 @@ fn check_password(password: &str) -> Result<(), HubAdminError> {
 impl HubAdmin {
     /// A handle for the hub that this member belongs to.
     #[must_use]
-    pub fn new(replica: Replica<AdcState>, limits: Limits, key: Option<&PasswordKey>) -> Self {
+    pub fn new(replica: Replica<AdcState>, limits: Limits, vault: Option<Arc<Vault>>) -> Self {
         Self {
             replica,
             waiting: tokio_util::task::TaskTracker::new(),
             limits,
-            vault: key.map(|key| Arc::new(Vault::new(&key.0))),
+            vault,
         }
-    }
-
-    /// A handle for the same hub that encrypts with `vault`.
-    #[must_use]
-    pub fn with_vault(self, vault: Option<Arc<Vault>>) -> Self {
-        Self { vault, ..self }
     }
 
     /// Encrypts with the vault's current key what is stored under its other keys. Leader only, and only if all members

@@ -8,27 +8,19 @@ use std::sync::Arc;
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use replication::{Frozen, State as _};
 
-use super::PasswordKey;
 use crate::state::{AdcState, SealedPassword};
 use crate::vault::{Vault, VaultKeys};
 
 /// Re-encrypts a hub's passwords for a backup, and on restore.
 pub struct BackupKey {
-    key: Option<PasswordKey>,
     vault: Option<Arc<Vault>>,
 }
 
 impl BackupKey {
-    /// Takes the key of the configuration.
+    /// Takes the hub's vault, if it has one.
     #[must_use]
-    pub const fn new(key: Option<PasswordKey>) -> Self {
-        Self { key, vault: None }
-    }
-
-    /// Like [`BackupKey::new`], for a hub whose keys may change.
-    #[must_use]
-    pub const fn with_vault(vault: Option<Arc<Vault>>) -> Self {
-        Self { key: None, vault }
+    pub const fn new(vault: Option<Arc<Vault>>) -> Self {
+        Self { vault }
     }
 
     /// A copy of a backup's state with plaintexts in place of all ciphertexts, only for comparing two states. A password
@@ -46,11 +38,6 @@ impl BackupKey {
             });
         }
         Ok(state)
-    }
-
-    fn vault(&self) -> Option<Arc<Vault>> {
-        let fixed = self.key.as_ref().map(|key| Arc::new(Vault::new(&key.0)));
-        fixed.or_else(|| self.vault.clone())
     }
 }
 
@@ -84,11 +71,13 @@ fn reseal(state: &mut AdcState, from: &Vault, to: &Vault) -> usize {
 
 impl replication::BackupHook for BackupKey {
     fn secret(&self) -> Option<String> {
-        self.vault().map(|vault| HEXLOWER.encode(&vault.keys().current))
+        self.vault
+            .as_ref()
+            .map(|vault| HEXLOWER.encode(&vault.keys().current))
     }
 
     fn export(&self, state: Frozen) -> Result<(Frozen, Option<String>), String> {
-        let Some(own) = &self.vault() else {
+        let Some(own) = &self.vault else {
             return Ok((state, None));
         };
         let (mut bytes, key) = (Vec::new(), rand::random());
@@ -102,7 +91,7 @@ impl replication::BackupHook for BackupKey {
     }
 
     fn secrets_of(&self, state: &Frozen) -> Result<Option<String>, String> {
-        let keys = match self.vault().map(|vault| vault.keys()) {
+        let keys = match self.vault.as_ref().map(|vault| vault.keys()) {
             None => return Ok(None),
             Some(keys) if keys.is_locked => return Err(UNDECRYPTABLE.to_owned()),
             Some(keys) => keys,
@@ -128,10 +117,10 @@ impl replication::BackupHook for BackupKey {
         let mut state = AdcState::restore(&bytes).map_err(|error| error.to_string())?;
         let accounts = state.accounts().len();
         // Without accounts, a hub that has no key loses only its own certificate.
-        if accounts == 0 && (self.vault().is_none() || state.own_certificates().is_empty()) {
+        if accounts == 0 && (self.vault.is_none() || state.own_certificates().is_empty()) {
             return Ok(bytes);
         }
-        let Some(own) = &self.vault() else {
+        let Some(own) = &self.vault else {
             return Err(format!(
                 "it has {accounts} accounts, and this hub has no key for their passwords: set passwordKeyFile in \
                  the hub's configuration"
@@ -181,7 +170,7 @@ mod tests {
     };
 
     fn keeper(key: Option<u8>) -> BackupKey {
-        BackupKey::new(key.map(|byte| PasswordKey([byte; 32])))
+        BackupKey::new(key.map(|byte| Arc::new(Vault::new(&[byte; 32]))))
     }
 
     /// The state in a backup of a hub with that key, where `op` is registered.

@@ -37,7 +37,7 @@ use super::id_map::IdMap;
 use super::peer_client::{FromPeers, Incoming, PeerClient, PeerNotice, ValidationRequest};
 use super::relays::{RelayResult, Relays};
 use super::roster::Roster;
-use super::settings::{Extras, LiveSettings};
+use super::settings::LiveSettings;
 use super::worker::WorkerHandle;
 use crate::message::{Sid, SidBlock};
 use crate::session::{Policy, Settings};
@@ -65,7 +65,9 @@ pub(super) struct Parts {
     pub(super) workers: Vec<WorkerHandle>,
     pub(super) from_workers: mpsc::Receiver<Vec<ToHub>>,
     pub(super) live: watch::Receiver<Arc<LiveSettings>>,
-    pub(super) extras: Extras,
+    pub(super) policy: watch::Receiver<Arc<crate::session::Policy>>,
+    pub(super) virtual_ips: watch::Receiver<Vec<std::net::IpAddr>>,
+    pub(super) own_certificate: watch::Sender<Option<super::Tls>>,
     pub(super) vault: Option<Arc<Vault>>,
     pub(super) counters: Arc<Counters>,
     /// Whether connections may be accepted.
@@ -185,12 +187,13 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
         () = joined(&replica) => {}
         () = until.requested() => return,
     }
-    let (mut extras, mut transfers) = (parts.extras.clone(), replica.transfer_notices());
+    let (mut policy, mut virtual_ips) = (parts.policy.clone(), parts.virtual_ips.clone());
+    let mut transfers = replica.transfer_notices();
     let (mut hub, mut from_workers, mut results) = Hub::new(parts);
-    hub.set_virtual_ips(extras.virtual_ips.borrow_and_update().clone());
+    hub.set_virtual_ips(virtual_ips.borrow_and_update().clone());
     hub.compare();
     hub.follow_certificate();
-    hub.set_policy(extras.policy.borrow_and_update().clone());
+    hub.set_policy(policy.borrow_and_update().clone());
     let mut applied = replica.applied();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -200,9 +203,9 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
             Some(batch) = from_workers.recv() => hub.hear(batch),
             _ = applied.changed() => {}
             Ok(()) = live.changed() => hub.reconfigure(live.borrow_and_update().clone()),
-            Ok(()) = extras.policy.changed() => hub.set_policy(extras.policy.borrow_and_update().clone()),
+            Ok(()) = policy.changed() => hub.set_policy(policy.borrow_and_update().clone()),
             Some((sid, text)) = results.settings.recv() => hub.say_to(sid, &text),
-            Ok(()) = extras.virtual_ips.changed() => hub.set_virtual_ips(extras.virtual_ips.borrow_and_update().clone()),
+            Ok(()) = virtual_ips.changed() => hub.set_virtual_ips(virtual_ips.borrow_and_update().clone()),
             Some(notice) = transfers.recv() => hub.prepare_transfer(notice),
             Some(result) = results.responses.recv() => hub.responses(result),
             Some(result) = results.passed.recv() => hub.relays.passed(result),
@@ -289,7 +292,7 @@ impl Hub {
             virtual_ips: virtual_ips::VirtualIps::default(),
             heal_at: Instant::now(),
             uploads: policy::Uploads::default(),
-            certificate: certificate::OwnTls::new(parts.extras.own_certificate),
+            certificate: certificate::OwnTls::new(parts.own_certificate),
             setter,
             started: Instant::now(),
             vault: parts.vault,

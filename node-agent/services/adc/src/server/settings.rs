@@ -1,6 +1,5 @@
 //! The hub's options that may change while it runs.
 
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,25 +11,35 @@ use tokio::sync::watch;
 use super::counters::Counters;
 use super::tls::{CERTIFICATE, Tls};
 use crate::peer::Setting;
-use crate::session::{Nat, Policy, Settings};
+use crate::session::{Nat, Settings};
 use crate::state::{BanTarget, Limits};
 
-/// The options that take effect without a restart. Each field means the same as in [`Options`](super::Options).
+/// The options that take effect without a restart. Every number must be positive, unless its field documents a meaning for 0.
 #[derive(Debug, Clone)]
-#[expect(missing_docs, reason = "`Options` documents each field")]
 pub struct LiveSettings {
-    /// `exact_nicks` must not change while the hub runs.
+    /// Limits that the replicated state enforces. `exact_nicks` must not change while the hub runs.
     pub limits: Limits,
+    /// Settings shared by all client sessions.
     pub settings: Settings,
+    /// Maximum number of connections of this member at the same time.
     pub connections_max: u32,
+    /// Maximum number of connections of one address at the same time; 0: no limit.
     pub connections_per_address_max: u32,
-    /// Applies to new connections only.
+    /// Maximum number of bytes of a line that a client sends. Longer lines are dropped. A change applies to new connections.
     pub line_bytes_max: usize,
+    /// Maximum number of bytes queued for sending to one user. The limit grows to 4 KiB times the hub's user count if
+    /// that is more.
     pub send_queue_bytes_max: usize,
+    /// A user that reads nothing for this long is disconnected.
     pub slow_reader_max: Duration,
+    /// Idle time after which a user is sent an empty keep-alive line. A dead connection is closed after about the same
+    /// time.
     pub keep_alive: Duration,
+    /// Number of chat history lines sent to each user at login.
     pub history_lines_on_join: usize,
+    /// Networks of load balancers, whose connections start with a PROXY header.
     pub proxies: Vec<BanTarget>,
+    /// The certificate for `adcs://`. Without it the hub makes its own, if it has a vault.
     pub tls: Option<Tls>,
 }
 
@@ -61,34 +70,6 @@ impl LiveSettings {
 /// this member cannot act as the leader now, so that the request is retried.
 pub type Configure =
     Arc<dyn Fn(String, Setting) -> Pin<Box<dyn Future<Output = Option<String>> + Send>> + Send + Sync>;
-
-/// Optional inputs of a hub. Start from [`Extras::default`], and set the fields.
-#[derive(Clone)]
-#[non_exhaustive]
-pub struct Extras {
-    /// The addresses that only the leader's machine holds. Their users are told to reconnect when the leader changes.
-    pub virtual_ips: watch::Receiver<Vec<IpAddr>>,
-    /// The rights of each class, and the filters.
-    pub policy: watch::Receiver<Arc<Policy>>,
-    /// Receives the certificate that the hub has made, while it serves that one.
-    pub own_certificate: watch::Sender<Option<Tls>>,
-    /// Carries out `+set` on the leader. Without it the command is refused.
-    pub configure: Option<Configure>,
-    /// Encrypts passwords instead of the fixed key in the options.
-    pub vault: Option<Arc<crate::vault::Vault>>,
-}
-
-impl Default for Extras {
-    fn default() -> Self {
-        Self {
-            virtual_ips: watch::channel(Vec::new()).1,
-            policy: watch::channel(Arc::default()).1,
-            own_certificate: watch::Sender::new(None),
-            configure: None,
-            vault: None,
-        }
-    }
-}
 
 /// Keeps the connection limit current, and reloads the current certificate's files. Never returns.
 pub(super) async fn follow(

@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use kv::AccessFiles;
+use crate::support::AccessFiles;
 use serde_json::json;
 
 use crate::support::{Answer, Events, Group, eventually};

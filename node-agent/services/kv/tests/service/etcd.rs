@@ -4,6 +4,7 @@
 
 use std::fs;
 
+use crate::support::AccessFiles;
 use etcd_api::Error;
 use etcd_api::etcdserverpb::auth_client::AuthClient;
 use etcd_api::etcdserverpb::kv_client::KvClient;
@@ -21,7 +22,6 @@ use etcd_api::v3electionpb::election_client::ElectionClient;
 use etcd_api::v3lockpb::lock_client::LockClient;
 use etcd_api::v3lockpb::{LockRequest, UnlockRequest};
 use futures::{StreamExt as _, stream};
-use kv::AccessFiles;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;

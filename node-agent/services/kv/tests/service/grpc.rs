@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use kv::AccessFiles;
+use crate::support::AccessFiles;
 use kv::proto::kv_client::KvClient;
 use kv::proto::{
     AppendRequest, DeleteRangeRequest, EntriesRequest, ExtractRequest, GrantLeaseRequest, JournalRequest,

@@ -4,6 +4,7 @@
 
 use std::fs;
 
+use crate::support::AccessFiles;
 use etcd_api::etcdserverpb::kv_client::KvClient;
 use etcd_api::etcdserverpb::request_op::Request;
 use etcd_api::etcdserverpb::response_op::Response;
@@ -14,7 +15,6 @@ use etcd_api::etcdserverpb::{
     WatchRequest,
 };
 use futures::stream;
-use kv::AccessFiles;
 use kv::peer::{self, PeerRequest, PeerResponse};
 use kv::state::{self, Change, Command, Outcome};
 use serde_json::json;

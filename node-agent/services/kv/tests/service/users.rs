@@ -2,10 +2,10 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
+use crate::support::AccessFiles;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use etcd_api::Error;
-use kv::AccessFiles;
 use serde_json::{Value, json};
 
 use crate::support::{Answer, Events, Group, eventually, within};

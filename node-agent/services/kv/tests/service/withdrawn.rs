@@ -6,6 +6,7 @@ use std::fmt::Debug;
 use std::fs;
 use std::path::Path;
 
+use crate::support::AccessFiles;
 use etcd_api::Error;
 use etcd_api::etcdserverpb::lease_client::LeaseClient;
 use etcd_api::etcdserverpb::watch_client::WatchClient;
@@ -16,7 +17,6 @@ use etcd_api::v3electionpb::election_client::ElectionClient;
 use etcd_api::v3lockpb::LockRequest;
 use etcd_api::v3lockpb::lock_client::LockClient;
 use futures::stream;
-use kv::AccessFiles;
 use kv::proto::kv_client::KvClient;
 use serde_json::json;
 use tokio::sync::mpsc;

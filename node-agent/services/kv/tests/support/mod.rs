@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use kv::server::StatusHandle;
 use kv::state::{KvState, Policy};
-use kv::{AccessFiles, Kv, KvCacheLink, KvCacheOptions, Metrics, Options};
+use kv::{Kv, KvCacheLink, KvCacheOptions, Metrics, Options};
 use prometheus::{Registry, TextEncoder};
 use replication::{
     Durability, Leadership, MembershipError, Node, NodeOptions, Replica, Seeds, ServeError, Service as _,
@@ -265,13 +265,12 @@ impl Group {
                 Some(_) => Some(TcpListener::bind("127.0.0.1:0").unwrap()),
             },
             member_listen: own,
-            value_bytes_max: VALUE_BYTES_MAX,
-            quota_bytes: self.quota_bytes,
-            connections_max: 64,
-            doubt: Duration::from_secs(30),
-            policies: vec![("kept/".to_owned(), Policy::KeepQuorum)],
+            live: tokio::sync::watch::channel(self.live_settings()).1,
             outbox_file: data_dir.join("outbox"),
-            access: self.access.clone(),
+            access: kv::AccessFiles {
+                tls: self.access.tls.clone(),
+                client_ca: self.access.client_ca.clone(),
+            },
             metrics: Metrics::register(&registry, shown.clone()).unwrap(),
             shown: shown.clone(),
             cache: cache.clone(),
@@ -585,6 +584,29 @@ fn copy_files(from: &Path, to: &Path) {
             copy_files(&entry.path(), &target);
         } else if let Err(error) = std::fs::copy(entry.path(), target) {
             assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");
+        }
+    }
+}
+
+/// The files with which a group authenticates its clients.
+#[derive(Default)]
+pub(crate) struct AccessFiles {
+    pub(crate) tokens: Option<std::path::PathBuf>,
+    pub(crate) tls: Option<(std::path::PathBuf, std::path::PathBuf)>,
+    pub(crate) client_ca: Option<std::path::PathBuf>,
+}
+
+impl Group {
+    fn live_settings(&self) -> kv::server::LiveSettings {
+        let tokens = self.access.tokens.as_deref();
+        kv::server::LiveSettings {
+            value_bytes_max: VALUE_BYTES_MAX,
+            quota_bytes: self.quota_bytes,
+            connections_max: 64,
+            doubt: Duration::from_secs(30),
+            policies: vec![("kept/".to_owned(), Policy::KeepQuorum)],
+            tokens: tokens.map(|file| kv::server::load_tokens(file.into()).unwrap()),
+            etcd: std::sync::Arc::default(),
         }
     }
 }

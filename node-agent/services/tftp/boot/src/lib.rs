@@ -1,4 +1,4 @@
-//! What booting machines request, and the scripts that they get. Pure, except for [`migrate`] and [`missing`].
+//! What booting machines request, and the scripts that they get. Pure, except for [`legacy`] and [`missing`].
 //!
 //! The server generates the scripts from the records in `tftp-inventory`. These are the names below `quorate-boot/`:
 //!
@@ -22,7 +22,7 @@ pub mod answers;
 pub mod content;
 pub mod grub;
 pub mod history;
-pub mod migrate;
+pub mod legacy;
 pub mod missing;
 mod offer;
 pub mod route;

@@ -73,10 +73,6 @@ pub struct HttpOptions {
     pub socket: Option<std::net::TcpListener>,
     /// PEM files of the certificate chain and its private key; `None` for plain HTTP.
     pub tls: Option<(PathBuf, PathBuf)>,
-    /// Whether to serve directory listings.
-    pub lists_directories: bool,
-    /// Maximum number of concurrent connections; at least 1.
-    pub connections_max: usize,
 }
 
 /// Serves the group's files over HTTP or HTTPS.
@@ -101,11 +97,7 @@ impl HttpServer {
     pub fn new(http: HttpOptions, options: impl Into<Backend>, replica: Replica<TftpState>) -> Self {
         let backend: Backend = options.into();
         Self {
-            controls: Controls::fixed(LiveSettings {
-                lists_directories: http.lists_directories,
-                http_connections_max: http.connections_max,
-                ..backend.settings
-            }),
+            controls: backend.controls,
             options: http,
             files: backend.files,
             replica,
@@ -113,12 +105,6 @@ impl HttpServer {
             metrics: backend.metrics,
             uploading: UploadSlots::default(),
         }
-    }
-
-    /// Uses the limits and rules of `controls` instead of those in the options.
-    #[must_use]
-    pub fn with_controls(self, controls: Controls) -> Self {
-        Self { controls, ..self }
     }
 
     /// Waits until this member has applied the log, or serves without a quorum. A member that has just started would

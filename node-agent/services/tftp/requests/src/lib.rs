@@ -22,8 +22,8 @@ pub struct Backend {
     pub absent: Option<ExplainCacheMiss>,
     /// The service's Prometheus metrics.
     pub metrics: Metrics,
-    /// The settings of a front end that gets no [`Controls`].
-    pub settings: LiveSettings,
+    /// The limits and rules in force.
+    pub controls: Controls,
 }
 
 /// A callback that explains a miss in an edge cache. It returns the message for the client if the file exists upstream

@@ -47,15 +47,6 @@ pub struct Controls {
 }
 
 impl Controls {
-    /// Controls that never change.
-    #[must_use]
-    pub fn fixed(settings: LiveSettings) -> Self {
-        Self {
-            settings: watch::channel(Arc::new(settings)).1,
-            read_only: watch::channel(false).1,
-        }
-    }
-
     /// The settings in force now.
     #[must_use]
     pub fn settings(&self) -> Arc<LiveSettings> {

@@ -184,13 +184,7 @@ impl Names {
     /// Whether a single rule denies every name under `prefix` to all clients. Such a prefix is treated as write-only:
     /// the denial applies to downloads only, because it would otherwise make an upload rule for the prefix useless.
     pub(crate) fn hides(&self, prefix: &str) -> bool {
-        self.hiding_rule(prefix).is_some()
-    }
-
-    /// The index of the first rule that denies all downloads under the upload prefix `prefix`, but no uploads.
-    #[must_use]
-    pub fn hiding_rule(&self, prefix: &str) -> Option<usize> {
-        (0..self.rules.len()).find(|rule| self.rule_hides(*rule, prefix))
+        (0..self.rules.len()).any(|rule| self.rule_hides(rule, prefix))
     }
 
     fn rule_hides(&self, index: usize, prefix: &str) -> bool {

@@ -30,8 +30,8 @@ use serde::{Deserialize, Serialize};
 use tftp_files::path::FilePath;
 
 pub(crate) use error::TemplateError;
+pub(crate) use output::OUTPUT_BYTES_MAX;
 use output::Output;
-pub(crate) use output::{OUTPUT_BYTES_MAX, Rendered};
 use request::Asked;
 pub use request::TemplateRequest;
 use source::{Options, Source};
@@ -156,7 +156,7 @@ pub(crate) fn render_template(
     template: Vec<u8>,
     variables: &Variables<'_>,
     loader: Loader,
-) -> Result<Rendered, TemplateError> {
+) -> Result<Vec<u8>, TemplateError> {
     let mut template = Template::parse(path, template, loader).map_err(TemplateError::Failed)?;
     template.render(variables).file
 }
@@ -174,7 +174,7 @@ pub(crate) struct Template {
 
 /// The result of [`Template::render`].
 struct Rendering {
-    file: Result<Rendered, TemplateError>,
+    file: Result<Vec<u8>, TemplateError>,
     /// The keys that the template has looked up in its tables in vain.
     misses: Vec<String>,
     /// The query parameters that it has looked for in vain.
@@ -234,7 +234,7 @@ impl Template {
         variables: &Variables<'_>,
         asked: &Asked,
         misses: &mut Vec<String>,
-    ) -> Result<Rendered, TemplateError> {
+    ) -> Result<Vec<u8>, TemplateError> {
         let autoescape = self.source.options.autoescape;
         let looks_like_xml = is_xml_name(self.path.as_str())
             || is_xml_name(&variables.request.name)
@@ -245,24 +245,16 @@ impl Template {
             *misses = Vec::from_iter(variables.tables.iter().flat_map(|(_, table)| table.take_misses()));
             let text = text.map_err(|error| self.explain(&error, asked, misses))?;
             // The XML declaration can follow a tag, or come from the template that this one extends.
-            if is_xml || autoescape.is_some() || !starts_like_xml(&text.bytes) || !self.has_xml_declaration()
-            {
+            if is_xml || autoescape.is_some() || !starts_like_xml(&text) || !self.has_xml_declaration() {
                 break text;
             }
             is_xml = true;
         };
-        Ok(Rendered {
-            bytes: self
-                .source
-                .encode(text.bytes, is_xml)
-                .map_err(TemplateError::Failed)?,
-            // An author who sets `autoescape` has decided, and a client's own text must not raise an alarm.
-            escapes_twice: text.escapes_twice && autoescape.is_none() && !asked.has_ampersand,
-        })
+        self.source.encode(text, is_xml).map_err(TemplateError::Failed)
     }
 
     /// Returns the output in UTF-8.
-    fn run(&mut self, is_xml: bool, variables: &Variables<'_>, asked: &Asked) -> Result<Rendered, Error> {
+    fn run(&mut self, is_xml: bool, variables: &Variables<'_>, asked: &Asked) -> Result<Vec<u8>, Error> {
         let engine = match self.engines[usize::from(is_xml)].take() {
             Some(engine) => engine,
             None => self.compile(is_xml, variables)?,

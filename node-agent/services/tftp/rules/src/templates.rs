@@ -24,17 +24,13 @@ use tracing::{debug, warn};
 use super::Naming;
 use crate::names::map_file::NameRequest;
 use crate::names::{Login, Resolution, RuleSettings};
-use crate::template::{Rendered, TemplateRequest};
+use crate::template::TemplateRequest;
 use faults::Faults;
 use inputs::Inputs;
 use pool::TemplatePool;
 pub use render::render_templates;
 use render::{Job, Role};
 pub use review::TRIAL_TIME_MAX;
-
-/// The alarm for [`Rendered::escapes_twice`]. It omits the value, which may be a password.
-const ESCAPES_TWICE: &str = "it escapes a value that looks escaped already, so `&amp;` is served as `&amp;amp;`: \
-                             print the value with `|safe` if it is escaped, or with `|e` if it is plain text";
 
 /// Why a template gives a client no file. The messages are meant for the template's author.
 #[derive(Debug, thiserror::Error)]
@@ -90,14 +86,7 @@ impl Naming {
                     .faults
                     .report(path, reason.clone(), opened.versions());
             }
-            Ok(file) => {
-                if file.escapes_twice {
-                    warn!(client = %request.client, path = path.as_str(), "a template escaped a value twice");
-                    let reason = Role::Template.blame(path, ESCAPES_TWICE);
-                    self.templates
-                        .faults
-                        .report_minor(path, reason, opened.versions());
-                }
+            Ok(_) => {
                 let templates = || opened.paths().filter(|path| !job.tables.contains(path));
                 let included = templates().filter(|included| *included != path);
                 self.templates.faults.learn(templates());
@@ -109,7 +98,7 @@ impl Naming {
                 debug!(client = %request.client, path = path.as_str(), %reason, "a template gives no file")
             }
         }
-        result.map(|file| file.bytes)
+        result
     }
 
     /// Resolves a name and renders its template as for a client, but logs nothing and raises no alarm. The client counts
@@ -138,12 +127,7 @@ impl Naming {
             };
             let (job, mut inputs) = (Job::new(&path, &terms, request), Inputs::new(self, files));
             match self.templates.pool.render(&job, &mut inputs, &self.memory).await {
-                Ok(Rendered { bytes, escapes_twice }) => {
-                    if escapes_twice {
-                        note(format_args!("{}", Role::Template.blame(&path, ESCAPES_TWICE)));
-                    }
-                    break (Some(path), Some(bytes));
-                }
+                Ok(bytes) => break (Some(path), Some(bytes)),
                 Err(RenderError::Declined(reason)) => {
                     note(format_args!("{reason}; trying again without `{path}`"));
                     declined.push(path);

@@ -179,7 +179,7 @@ impl Leader {
         until: &Shutdown,
     ) -> ReadOnlyServer {
         let address_moves = self.context.options.address_moves.is_some();
-        let mut settings = self.context.controls.settings.clone();
+        let mut settings = self.context.options.controls.settings.clone();
         let mut batch = self.context.options.batch(&settings.borrow_and_update());
         self.start_upload_recovery();
         let rows = self.context.replica.volatile().take_over(self.term).await;

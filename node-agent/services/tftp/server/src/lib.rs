@@ -19,15 +19,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use front::{LeaderPort, Turn};
-use futures::future::BoxFuture;
+use futures::FutureExt as _;
 use replication::{Replica, ServeError, Service, Shutdown};
 use tftp_files::content::ContentStore;
 use tftp_files::files::Files;
 use tftp_files::state::TftpState;
-use tftp_protocol::transfer::Limits;
 use tftp_requests::positions::PositionTable;
 use tftp_requests::{Backend, Controls, ExplainCacheMiss, LiveSettings, Metrics};
-use tftp_rules::{Naming, Uploads};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use volatile::VolatileDownloads;
@@ -41,7 +39,7 @@ use nat::relay::{self, Relayed};
 use read_only::ReadOnlyServer;
 use socket::{Batch, ServerSocket};
 
-/// Configuration of the TFTP service. All limits must be positive.
+/// Configuration of the TFTP service.
 pub struct Options {
     /// The UDP address that the leader serves.
     pub listen: SocketAddr,
@@ -56,22 +54,8 @@ pub struct Options {
     pub files: Files,
     /// The files' content on this member's disk.
     pub store: ContentStore,
-    /// Maximum number of running downloads in the group.
-    pub sessions_max: u32,
-    /// Maximum number of running downloads per client IP address.
-    pub sessions_per_client_max: u32,
-    /// When to give up on an unresponsive client.
-    pub limits: Limits,
-    /// The largest `blksize` that is granted.
-    pub block_size_max: u16,
-    /// Whether to grant block sizes above the path MTU, which cause IP fragmentation.
-    pub fragments: bool,
-    /// The largest `windowsize` that is granted.
-    pub window_size_max: u16,
-    /// The rules that map requested names to files.
-    pub naming: Arc<Naming>,
-    /// Which files clients may upload.
-    pub uploads: Uploads,
+    /// The limits and rules. A change applies to the next request; running transfers continue.
+    pub controls: Controls,
     /// Set on an edge cache, to explain cache misses to clients. An edge cache rejects uploads.
     pub absent: Option<ExplainCacheMiss>,
     /// The service's Prometheus metrics.
@@ -93,23 +77,11 @@ impl Options {
 
 impl From<&Options> for Backend {
     fn from(options: &Options) -> Self {
-        let settings = LiveSettings {
-            sessions_max: options.sessions_max,
-            sessions_per_client_max: options.sessions_per_client_max,
-            limits: options.limits,
-            block_size_max: options.block_size_max,
-            fragments: options.fragments,
-            window_size_max: options.window_size_max,
-            naming: options.naming.clone(),
-            uploads: options.uploads.clone(),
-            lists_directories: false,
-            http_connections_max: 0,
-        };
         Self {
             files: options.files.clone(),
             absent: options.absent.clone(),
             metrics: options.metrics.clone(),
-            settings,
+            controls: options.controls.clone(),
         }
     }
 }
@@ -119,9 +91,7 @@ pub struct Tftp;
 
 /// State shared by the server's tasks.
 struct Context {
-    /// Its limits and rules are not used: see [`Context::settings`].
     options: Options,
-    controls: Controls,
     replica: Replica<TftpState>,
     position_table: PositionTable,
     volatile: VolatileDownloads,
@@ -130,7 +100,7 @@ struct Context {
 impl Context {
     /// The limits and rules in force.
     fn settings(&self) -> Arc<LiveSettings> {
-        self.controls.settings()
+        self.options.controls.settings()
     }
 }
 
@@ -138,25 +108,13 @@ impl Service for Tftp {
     type Options = Options;
     type State = TftpState;
 
-    async fn serve(options: Options, replica: Replica<TftpState>, until: Shutdown) -> Result<(), ServeError> {
-        let controls = Controls::fixed(Backend::from(&options).settings);
-        Self::serve_with(options, controls, replica, until).await
-    }
-}
-
-impl Tftp {
-    /// Like [`Service::serve`], with the limits and rules of `controls` instead of those in `options`. A change applies to
-    /// the next request; running transfers continue.
-    ///
-    /// # Errors
-    /// When one of the server's tasks panics.
-    pub fn serve_with(
+    fn serve(
         options: Options,
-        controls: Controls,
         replica: Replica<TftpState>,
         until: Shutdown,
-    ) -> BoxFuture<'static, Result<(), ServeError>> {
-        Box::pin(async move {
+    ) -> impl Future<Output = Result<(), ServeError>> + Send {
+        // The box keeps the server's code in this crate, instead of compiling it again in the caller's.
+        async move {
             let files = options.files.clone();
             let (answerer, mut relayed) = relay::answerer(&files);
             let (answerer, handed_over) = read_only::handover::answerer(answerer);
@@ -166,7 +124,6 @@ impl Tftp {
             let context = Arc::new(Context {
                 volatile: VolatileDownloads::new(replica.clone()),
                 options,
-                controls,
                 replica,
                 position_table,
             });
@@ -180,13 +137,14 @@ impl Tftp {
             beside.spawn(request_log.share(context.replica.clone()));
             beside.spawn(
                 context
+                    .options
                     .controls
                     .clone()
                     .maintain_naming(context.options.files.clone(), context.replica.clone()),
             );
             beside.spawn(read_only::continue_downloads(context.clone(), handed_over));
             let port = LeaderPort::udp(context.options.listen, context.replica.clone());
-            let kept = KeptPort::new(&context.options, &context.controls, port.port());
+            let kept = KeptPort::new(&context.options, port.port());
             if let Some(kept) = &kept {
                 beside.spawn(kept.notice_pauses());
             }
@@ -194,7 +152,8 @@ impl Tftp {
                 Some(ended) = beside.join_next() => ended.map_err(|error| ServeError(error.to_string())),
                 () = alternate(&context, port, kept, &mut relayed, &until) => Ok(()),
             }
-        })
+        }
+        .boxed()
     }
 }
 

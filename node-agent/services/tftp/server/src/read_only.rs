@@ -58,7 +58,7 @@ impl ReadOnlyServer {
 
     /// Answers requests on the client port whenever the agent allows it. Never returns.
     pub(super) async fn serve(&mut self, open: impl Fn() -> io::Result<ServerSocket>) {
-        let mut allowed = self.context.controls.read_only.clone();
+        let mut allowed = self.context.options.controls.read_only.clone();
         while allowed.wait_for(|is_allowed| *is_allowed).await.is_ok() {
             let served = async { self.receive(open()?).await };
             let ended = tokio::select! {

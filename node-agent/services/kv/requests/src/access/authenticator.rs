@@ -39,11 +39,9 @@ const USERS_CHECK_EVERY: Duration = Duration::from_millis(50);
 /// The gRPC metadata key in which etcd's clients send the token that `Authenticate` returned.
 pub const ETCD_TOKEN: &str = "token";
 
-/// Paths of the files for client authentication and TLS.
+/// Paths of the files for TLS.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AccessFiles {
-    /// The tokens file. Without it, every client has all rights.
-    pub tokens: Option<PathBuf>,
     /// The certificate chain and its private key, in PEM. Without them, clients use plain TCP.
     pub tls: Option<(PathBuf, PathBuf)>,
     /// With `tls`: the CA certificates for mTLS, in PEM. Without them, clients need no certificate.

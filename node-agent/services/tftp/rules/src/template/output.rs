@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, escape_formatter};
 
@@ -14,28 +14,18 @@ pub(crate) const OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// The escaping that XML and HTML files have by default.
 pub(super) const XML: AutoEscape = AutoEscape::Custom(Cow::Borrowed("xml"));
 
-/// A rendered file.
-#[derive(Debug)]
-pub(crate) struct Rendered<B = Vec<u8>> {
-    pub(crate) bytes: B,
-    /// Whether a value that looked escaped already, such as `R&amp;D`, was escaped by default. Earlier versions escaped
-    /// nothing, so their tables hold such values. A password may also contain that very text, so only the author knows.
-    pub(crate) escapes_twice: bool,
-}
-
 /// Buffers the rendered file. Bytes beyond [`OUTPUT_BYTES_MAX`] are counted but not stored.
 #[derive(Default)]
 pub(super) struct Output {
     bytes: Vec<u8>,
     written: Arc<AtomicUsize>,
-    escapes_twice: Arc<AtomicBool>,
 }
 
 impl Output {
     /// Creates the buffer for the renderings in `environment`, and sets the formatter that goes with it.
     pub(super) fn attach(environment: &mut Environment<'_>) -> Self {
         let output = Self::default();
-        let (written, escapes_twice) = (output.written.clone(), output.escapes_twice.clone());
+        let written = output.written.clone();
         // Check the output size in the formatter, because the engine adds the template's line number to formatter
         // errors but not to writer errors.
         environment.set_formatter(move |out, state, value| {
@@ -44,11 +34,7 @@ impl Output {
                 mode if *mode == AutoEscape::None || value.is_safe() => {
                     out.write_str(&text(state, value)?)?
                 }
-                mode => {
-                    let text = text(state, value)?;
-                    escapes_twice.fetch_or(*mode == XML && looks_escaped(&text), Ordering::Relaxed);
-                    out.write_str(&escape(&text))?;
-                }
+                _ => out.write_str(&escape(&text(state, value)?))?,
             }
             check_size(&written)
         });
@@ -56,13 +42,10 @@ impl Output {
     }
 
     /// Returns the output of a rendering that has ended with `rendered`, and empties the buffer for the next.
-    pub(super) fn finish(&mut self, rendered: Result<(), Error>) -> Result<Rendered, Error> {
+    pub(super) fn finish(&mut self, rendered: Result<(), Error>) -> Result<Vec<u8>, Error> {
         let size = check_size(&self.written);
         self.written.store(0, Ordering::Relaxed);
-        let output = Rendered {
-            bytes: std::mem::take(&mut self.bytes),
-            escapes_twice: self.escapes_twice.swap(false, Ordering::Relaxed),
-        };
+        let output = std::mem::take(&mut self.bytes);
         match (rendered, size) {
             (Ok(()), Ok(())) => Ok(output),
             (Err(error), _) if error.line().is_some() => Err(error),
@@ -87,18 +70,6 @@ impl io::Write for Output {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// Whether `text` has a character reference or a predefined entity (XML 1.0 §4.1, §4.6).
-fn looks_escaped(text: &str) -> bool {
-    let mut names = text.split('&').skip(1).filter_map(|rest| rest.split_once(';'));
-    names.any(
-        |(name, _)| match (name.strip_prefix("#x"), name.strip_prefix('#')) {
-            (Some(digits), _) => u32::from_str_radix(digits, 16).is_ok(),
-            (None, Some(digits)) => digits.parse::<u32>().is_ok(),
-            (None, None) => ["amp", "lt", "gt", "quot", "apos"].contains(&name),
-        },
-    )
 }
 
 fn check_size(written: &AtomicUsize) -> Result<(), Error> {

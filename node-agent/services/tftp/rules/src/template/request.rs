@@ -53,8 +53,6 @@ pub(super) struct Asked {
     /// The name and the headers, likewise. They hold so much text that only an equal key comes from them.
     texts: Vec<String>,
     query_misses: Misses,
-    /// Whether any text that the client has chosen contains `&`.
-    pub(super) has_ampersand: bool,
 }
 
 impl Asked {
@@ -75,9 +73,7 @@ impl Asked {
             ("host", host.map(Value::from)),
         ];
         let texts = [&request.name, &request.user_agent, &request.host];
-        let mut chosen = query.iter().flat_map(|(name, value)| [name, value]).chain(texts);
         Self {
-            has_ampersand: chosen.any(|text| text.contains('&')),
             value: Value::from_pairs(
                 fields
                     .into_iter()

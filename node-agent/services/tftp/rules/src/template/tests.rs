@@ -17,7 +17,7 @@ fn render(template: &[u8], mac: &str, (name, table): (&str, &[u8])) -> Result<Ve
         groups: &[("mac".to_owned(), mac.to_owned())],
         tables: vec![(&name, table)],
     };
-    render_template(&path("t"), template.to_vec(), &variables, Arc::new(|_| Ok(None))).map(|file| file.bytes)
+    render_template(&path("t"), template.to_vec(), &variables, Arc::new(|_| Ok(None)))
 }
 
 /// The output for a known device, or the fault.
@@ -375,36 +375,22 @@ fn faulty_table_names_its_cause() {
 }
 
 #[test]
-fn escaping_an_escaped_value_is_reported_unless_the_author_or_the_client_chose_it() {
-    for (template, value, query, output, is_reported) in [
-        ("{{ v }}", "R&amp;D", "a=1&b=2", "R&amp;amp;D", true),
-        ("{{ v }}{{ 1 }}", "&#38;", "", "&amp;#38;1", true),
-        ("{{ v }}", "&#xE9;", "", "&amp;#xE9;", true),
-        ("{{ v }}", "amp;R&D;&#;", "", "amp;R&amp;D;&amp;#;", false),
-        ("{{ v|safe }}", "R&amp;D", "", "R&amp;D", false),
-        ("{{ v|e }}", "R&amp;D", "", "R&amp;amp;D", false),
-        ("#jinja2: autoescape: False\n{{ v }}", "&lt;", "", "&lt;", false),
-        (
-            "#jinja2: autoescape: True\n{{ v }}",
-            "&lt;",
-            "",
-            "&amp;lt;",
-            false,
-        ),
-        ("{{ request.query.a }}", "", "a=%26lt;", "&amp;lt;", false),
+fn value_that_looks_escaped_is_escaped_again_unless_the_author_marks_it() {
+    for (template, value, output) in [
+        ("{{ v }}", "R&amp;D", "R&amp;amp;D"),
+        ("{{ v|safe }}", "R&amp;D", "R&amp;D"),
+        ("{{ v|e }}", "R&amp;D", "R&amp;amp;D"),
+        ("#jinja2: autoescape: False\n{{ v }}", "&lt;", "&lt;"),
+        ("#jinja2: autoescape: True\n{{ v }}", "&lt;", "&amp;lt;"),
     ] {
         let name = path("v.json");
         let table = Table::parse(&name, format!("{value:?}").into()).unwrap();
         let variables = Variables {
-            request: &TemplateRequest {
-                query: query.to_owned(),
-                ..TemplateRequest::new("a.xml", [192, 0, 2, 7].into(), None)
-            },
+            request: &TemplateRequest::new("a.xml", [192, 0, 2, 7].into(), None),
             groups: &[],
             tables: vec![(&name, table)],
         };
         let file = render_template(&path("t"), template.into(), &variables, Arc::new(|_| Ok(None))).unwrap();
-        let text = String::from_utf8(file.bytes).unwrap();
-        assert_eq!((&*text, file.escapes_twice), (output, is_reported), "{template}");
+        assert_eq!(String::from_utf8(file).unwrap(), output, "{template}");
     }
 }

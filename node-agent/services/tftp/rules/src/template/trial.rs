@@ -14,7 +14,7 @@ use tftp_files::path::FilePath;
 
 use super::error::shorten;
 use super::table::{Row, fold, has_same_cells, parse_mac};
-use super::{Rendered, Rendering, Table, Template, TemplateError, Variables};
+use super::{Rendering, Table, Template, TemplateError, Variables};
 pub(crate) use requests::Route;
 use requests::{Request, Requests, address};
 
@@ -228,7 +228,7 @@ impl<'a> Trial<'a> {
     fn compare(&mut self, made: &Request, change: Change, is_known_by_address: bool) {
         let after = self.after.render(made);
         // An upload that was cut short leaves an empty template, which fails for no device.
-        let is_blank = |file: &Rendered| file.bytes.trim_ascii().is_empty();
+        let is_blank = |file: &Vec<u8>| file.trim_ascii().is_empty();
         let error = match after.file {
             Ok(file)
                 if is_blank(&file)
@@ -245,11 +245,7 @@ impl<'a> Trial<'a> {
                 let mut missed = after.misses.iter().filter_map(|key| fold(key));
                 if self.missed_column.is_none()
                     && let Some(column) = missed.find(|key| self.lost_columns.contains_key(key))
-                    && self
-                        .before
-                        .render(made)
-                        .file
-                        .is_ok_and(|before| before.bytes != file.bytes)
+                    && self.before.render(made).file.is_ok_and(|before| before != *file)
                 {
                     self.missed_column = Some(column);
                 }

@@ -48,7 +48,7 @@ impl Naming {
                 .contents()
                 .filter(|(path, _)| !own.contains(path.as_str())),
         );
-        Ok(rendered.bytes)
+        Ok(rendered)
     }
 
     /// Makes each attached file that a template includes by name a source: it is attached as `NAME.j2` from then on, and no

@@ -50,18 +50,6 @@ impl Faults {
         }
     }
 
-    /// Like [`Faults::report`], but does not replace a fault of `path` that has another reason.
-    pub(super) fn report_minor(&self, path: &FilePath, reason: String, files: Versions) {
-        let has_other = self
-            .recent
-            .lock()
-            .get(path)
-            .is_some_and(|fault| fault.reason != reason);
-        if !has_other {
-            self.report(path, reason, files);
-        }
-    }
-
     /// The reasons of the faults that still last.
     pub(super) fn lasting(&self, state: &TftpState) -> Vec<String> {
         let is_unchanged = |(path, version): &(FilePath, Option<u64>)| {

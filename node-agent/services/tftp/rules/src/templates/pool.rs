@@ -20,7 +20,7 @@ use super::render::{Job, Role, Trial};
 use super::worker::{Worker, WorkerFailure};
 use crate::memory::ResponseMemory;
 use crate::template::trial::Verdict;
-use crate::template::{Finding, Rendered, TemplateError};
+use crate::template::{Finding, TemplateError};
 
 /// Maximum number of concurrent renderings; further requests wait. Each worker has its own copy of the parsed tables.
 const WORKERS_MAX: usize = 2;
@@ -72,7 +72,7 @@ impl TemplatePool {
         job: &Job,
         inputs: &mut Inputs<'_>,
         memory: &ResponseMemory,
-    ) -> Result<Rendered<Bytes>, RenderError> {
+    ) -> Result<Bytes, RenderError> {
         // Open the files before taking a worker, because opening may have to fetch content from another member.
         let opened = inputs.require(&job.template, &job.tables).await;
         let (template, tables) = opened.map_err(RenderError::Failed)?;
@@ -90,14 +90,13 @@ impl TemplatePool {
                 break result.map_err(failed)?;
             }
         };
-        let Rendered { bytes, escapes_twice } = rendered.map_err(|error| match error {
+        let bytes = rendered.map_err(|error| match error {
             TemplateError::Declined(reason) => RenderError::Declined(reason),
             TemplateError::Failed(reason) => RenderError::Failed(reason),
         })?;
         // Keep the worker's permit until the result is charged to the memory budget. That bounds the number of rendered
         // files that are in memory but not charged.
-        let bytes = memory.hold(bytes).await.ok_or(RenderError::Busy)?;
-        Ok(Rendered { bytes, escapes_twice })
+        memory.hold(bytes).await.ok_or(RenderError::Busy)
     }
 
     /// Checks `file` as the template or table `path`. The error says why that is not possible now.

@@ -27,7 +27,7 @@ use tftp_files::state::ContentHash;
 use crate::names::RuleSettings;
 use crate::template::trial::{Route, Verdict, Version, judge};
 use crate::template::{
-    Finding, Loader, Rendered, Table, Template, TemplateError, TemplateRequest, Variables, render_template,
+    Finding, Loader, Table, Template, TemplateError, TemplateRequest, Variables, render_template,
 };
 
 /// Heap limit of a worker process, in bytes. A sheet of 50,000 rows takes its own size and about 20 MiB once
@@ -92,7 +92,7 @@ pub(super) enum Reply {
     /// and otherwise 0.
     Include(usize, String),
     /// The rendered file follows.
-    Rendered { escapes_twice: bool },
+    Rendered,
     /// There is no rendered file.
     Failed(TemplateError),
     /// The result of [`Task::Check`].
@@ -196,10 +196,10 @@ impl Renderer {
                 Reply::Judged(self.judge(&trial, &contents, templates)?.unwrap_or_default())
             }
             Task::Render(job, contents) => match self.render(&job, &contents, file)? {
-                Ok(Rendered { bytes, escapes_twice }) => {
+                Ok(bytes) => {
                     return self
                         .member
-                        .reply(&Reply::Rendered { escapes_twice })
+                        .reply(&Reply::Rendered)
                         .and_then(|()| self.member.send(&bytes));
                 }
                 Err(error) => Reply::Failed(error),
@@ -213,7 +213,7 @@ impl Renderer {
         job: &Job,
         contents: &[ContentHash],
         template: Vec<u8>,
-    ) -> io::Result<Result<Rendered, TemplateError>> {
+    ) -> io::Result<Result<Vec<u8>, TemplateError>> {
         self.forget_other_versions(&job.tables, contents);
         let mut tables = Vec::new();
         for (index, (path, content)) in job.tables.iter().zip(contents).enumerate() {

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::inputs::Inputs;
 use super::render::{self, CPU_SECONDS_MAX, Found, HEAP_BYTES_MAX, Job, Reply, Role, Task, Trial};
 use crate::template::trial::Verdict;
-use crate::template::{Finding, OUTPUT_BYTES_MAX, Rendered, TemplateError};
+use crate::template::{Finding, OUTPUT_BYTES_MAX, TemplateError};
 
 /// Wall-clock timeout of a job, for a worker that is paused or starved of CPU time.
 const JOB_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -88,7 +88,7 @@ impl Worker {
         template: &OpenFile,
         tables: &[Arc<OpenFile>],
         inputs: &mut Inputs<'_>,
-    ) -> io::Result<Result<Rendered, TemplateError>> {
+    ) -> io::Result<Result<Vec<u8>, TemplateError>> {
         let rendering = async {
             let contents = tables.iter().map(|table| table.version.content).collect();
             self.write(&Task::Render(Box::new(job.clone()), contents)).await?;
@@ -97,10 +97,7 @@ impl Worker {
                 .supply(&job.template, tables, std::slice::from_mut(inputs))
                 .await?
             {
-                Reply::Rendered { escapes_twice } => {
-                    let bytes = self.receive().await?;
-                    Ok(Ok(Rendered { bytes, escapes_twice }))
-                }
+                Reply::Rendered => Ok(Ok(self.receive().await?)),
                 Reply::Failed(error) => Ok(Err(error)),
                 _ => Err(io::ErrorKind::InvalidData.into()),
             }

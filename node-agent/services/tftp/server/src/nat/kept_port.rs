@@ -7,7 +7,6 @@ use std::time::Duration;
 use front::Port;
 use replication::{NodeId, Replica};
 use tftp_files::state::TftpState;
-use tftp_requests::Controls;
 use tracing::{debug, warn};
 
 use super::MovingAddress;
@@ -25,7 +24,6 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(2);
 /// leader for a while.
 pub(crate) struct KeptPort<'a> {
     options: &'a Options,
-    controls: &'a Controls,
     moving: &'a MovingAddress,
     port: Port,
     socket: Option<UdpSocket>,
@@ -34,10 +32,9 @@ pub(crate) struct KeptPort<'a> {
 
 impl<'a> KeptPort<'a> {
     /// Returns `None` without NAT, where only the leader opens the port.
-    pub(crate) fn new(options: &'a Options, controls: &'a Controls, port: &Port) -> Option<Self> {
+    pub(crate) fn new(options: &'a Options, port: &Port) -> Option<Self> {
         Some(Self {
             options,
-            controls,
             moving: options.address_moves.as_ref()?,
             port: port.clone(),
             socket: None,
@@ -83,9 +80,9 @@ impl<'a> KeptPort<'a> {
         leader: Option<NodeId>,
         socket: &mut ServerSocket,
     ) -> RelayError {
-        let mut settings = self.controls.settings.clone();
+        let mut settings = self.options.controls.settings.clone();
         let mut batch = self.options.batch(&settings.borrow_and_update());
-        let took_uploads = !self.controls.settings().uploads.rules.is_empty();
+        let took_uploads = !self.options.controls.settings().uploads.rules.is_empty();
         let passing = async {
             if let Some(leader) = leader {
                 let conditions = relay::Conditions {

@@ -186,7 +186,7 @@ impl Download {
     /// Waits until this member may send. Returns false if the download has moved to the leader, or has been given up.
     async fn await_turn(&self) -> bool {
         let (context, began) = (&self.context, Instant::now());
-        while !*context.controls.read_only.borrow() && !context.replica.lease().is_valid() {
+        while !*context.options.controls.read_only.borrow() && !context.replica.lease().is_valid() {
             if began.elapsed() > context.settings().limits.idle_max {
                 return false;
             }
@@ -252,7 +252,7 @@ impl Download {
 
     /// Resolves when this member may have stopped serving clients.
     async fn yielded(&self) {
-        let mut read_only = self.context.controls.read_only.clone();
+        let mut read_only = self.context.options.controls.read_only.clone();
         let mut leadership = self.context.replica.leadership();
         let was_read_only = *read_only.borrow_and_update();
         tokio::select! {

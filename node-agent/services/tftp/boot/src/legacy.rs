@@ -1,8 +1,7 @@
 //! Replaces the scripts in which earlier releases kept profiles and assignments with records.
 //!
 //! The leader does so whenever such a script appears, because older commands and programs still store them. A script
-//! that differs from the generated ones in any byte is an administrator's own, and stays. Those programs also read
-//! and remove the scripts, so [`script_at`] shows a record as one.
+//! that differs from the generated ones in any byte is an administrator's own, and stays.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -12,9 +11,7 @@ use replication::{Leadership, Replica};
 use tftp_files::files::{Files, GetError};
 use tftp_files::path::FilePath;
 use tftp_files::state::TftpState;
-use tftp_inventory::{
-    Change, Device, DeviceName, Loader, Meaning, Migrated, Profile, ProfileName, Start, Target,
-};
+use tftp_inventory::{Change, Device, Loader, Meaning, Migrated, Profile, ProfileName, Start, Target};
 use tokio::time::sleep;
 use tracing::{debug, info};
 
@@ -55,14 +52,14 @@ imgfree receipt
 ";
 
 /// The script that sends a device to its local disk.
-pub const LOCAL: &str = "#!ipxe\n# The firmware boots the local disk.\n";
+const LOCAL: &str = "#!ipxe\n# The firmware boots the local disk.\n";
 const RASPBERRY_PI: &str = "#!ipxe\n# The firmware of a Raspberry Pi loads its own files.\n";
 
 /// The paths and contents of the scripts that are the same in every group.
 const CONSTANTS: [(&str, &str); 2] = [(crate::START, START), (crate::LOCAL, LOCAL)];
 
 /// Migrates scripts while this member leads and all members read the inventory. An edge cache must not run it.
-pub async fn run(files: Files, replica: Replica<TftpState>) -> Infallible {
+pub async fn convert(files: Files, replica: Replica<TftpState>) -> Infallible {
     let (mut leadership, mut applied) = (replica.leadership(), replica.applied());
     // The files up to this log index have been looked at.
     let mut done = 0;
@@ -130,71 +127,8 @@ async fn migrate(files: &Files, paths: Vec<FilePath>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The script that an earlier release would have at `path`, and its version; `None` if no script can say what the record does.
-#[must_use]
-pub fn script_at(state: &TftpState, path: &str) -> Option<(String, u64)> {
-    let inventory = state.inventory();
-    if let Some((_, script)) = CONSTANTS.into_iter().find(|(own, _)| *own == path) {
-        return Some((script.to_owned(), 0));
-    }
-    if let Some(device) = device_at(path) {
-        let (_, record) = inventory.device(&DeviceName::Identifier(device.clone()))?;
-        let own = record
-            .assignment
-            .as_ref()
-            .filter(|own| own.only.is_empty() || own.only.contains(&device))?;
-        let chain = |profile| format!("chain --timeout 5000 ../profiles/{profile}/boot.ipxe\n");
-        let script = match &own.target {
-            Target::Always(profile) => format!("#!ipxe\n{}", chain(profile)),
-            Target::Once(profile)
-                if own.is_pending() && !record.has_expired() && inventory.hold(record).is_none() =>
-            {
-                format!(
-                    "#!ipxe\nset quorate-once {}\n{}",
-                    device.file_name(),
-                    chain(profile)
-                )
-            }
-            Target::Once(_) | Target::Local => LOCAL.to_owned(),
-            Target::RaspberryPi => RASPBERRY_PI.to_owned(),
-        };
-        return Some((script, own.generation));
-    }
-    let (name, profile, version) = inventory
-        .profiles()
-        .find(|(name, ..)| name.script_path() == path)?;
-    let script = match &profile.start {
-        Start::Script(file) => {
-            format!("#!ipxe\nimgload --timeout 5000 --name profile {file}\n{CONFIRM}imgexec profile\n")
-        }
-        Start::Kernel {
-            kernel,
-            initrds,
-            cmdline,
-            ..
-        } => format!(
-            "{}{CONFIRM}boot\n",
-            kernel_loads(kernel, initrds, &cmdline.parse().ok()?)
-        ),
-        _ => return None,
-    };
-    (meaning(path, &script)? == Meaning::Profile(name.clone(), profile.clone())).then_some((script, version))
-}
-
-/// The paths of the assignments that were stored as scripts. The program that stored one expects it in listings.
-pub fn stored_as_scripts(state: &TftpState) -> impl Iterator<Item = String> {
-    let assignments = state
-        .inventory()
-        .devices_after(None)
-        .filter_map(|(_, record)| record.assignment.as_ref());
-    assignments
-        .filter(|own| own.request.is_none())
-        .flat_map(|own| own.only.iter().map(Device::script_path))
-}
-
 /// The device whose script has this path.
-#[must_use]
-pub fn device_at(path: &str) -> Option<Device> {
+fn device_at(path: &str) -> Option<Device> {
     Device::from_file_name(path.strip_prefix(DEVICES)?).filter(|device| device.script_path() == path)
 }
 
