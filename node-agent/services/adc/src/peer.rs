@@ -36,7 +36,7 @@ pub enum PeerRequest {
     /// connection arrived at the sender.
     Prove(Proof),
     /// Asks the receiver to release a user's old session, because the user has reconnected to the sender and proved its
-    /// CID. The response is [`Reply::Here`]. Older versions support neither `Release` nor `WrongPassword`.
+    /// CID. The response is [`Reply::Here`].
     Release {
         /// The user whose client has connected again.
         sid: Sid,

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use front::ConnectionLimit;
 use futures::FutureExt as _;
-use replication::{Feature, Replica, ServeError, Service, Shutdown};
+use replication::{Replica, ServeError, Service, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
@@ -128,34 +128,15 @@ impl Service for Adc {
     }
 }
 
-/// Why a command is refused during a rolling upgrade.
-const NOT_UPGRADED: &str = "this is possible once all members of the hub are upgraded";
-
-/// Fails if a member could not read this order.
-fn check_format(replica: &Replica<AdcState>, order: &Order) -> Result<(), OrderError> {
-    let is_newest = matches!(order, Order::PutBot(_) | Order::RenameAccount { .. });
-    if order.is_extended() && !replica.supports(Feature::HubModeration)
-        || is_newest && !replica.supports(Feature::HubBots)
-    {
-        return Err(OrderError::Invalid(NOT_UPGRADED));
-    }
-    Ok(())
-}
-
-/// Expands an operator's order into the orders to propose, in a log format that every member reads.
+/// Expands an operator's order into the orders to propose.
 fn orders_for(
     replica: &Replica<AdcState>,
     class: Class,
     order: Order,
     limits: &Limits,
 ) -> Result<Vec<Order>, OrderError> {
-    check_format(replica, &order)?;
     let orders = replica.local(|state| state.orders_for(class, order, limits))?;
-    Ok(if replica.supports(Feature::BanLinks) {
-        Order::linked(orders)
-    } else {
-        orders
-    })
+    Ok(Order::linked(orders))
 }
 
 /// Builds the order that renames an account. A password is encrypted for its nick, so it is encrypted again.

@@ -5,7 +5,6 @@ mod bots;
 mod import;
 mod users_file;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replication::{Leadership, NodeId, ProposeError, Replica};
@@ -95,8 +94,7 @@ impl HubAdmin {
         }
     }
 
-    /// Encrypts with the vault's current key what is stored under its other keys. Leader only, and only if all members
-    /// read log format 7.
+    /// Encrypts with the vault's current key what is stored under its other keys. Leader only.
     ///
     /// # Errors
     /// When a log entry was not committed. A retry continues from there.
@@ -288,42 +286,6 @@ impl HubAdmin {
                 Leadership::Leader { .. } => None,
             };
             HubAdminError::NotLeader { leader }
-        })
-    }
-
-    /// Builds the order that creates an account for an entry in the file of registered users.
-    ///
-    /// # Errors
-    /// When there is no key for passwords, or the password does not have 1 to 256 bytes.
-    pub fn listing(&self, registration: &Registration) -> Result<Order, HubAdminError> {
-        let Registration {
-            nick,
-            class,
-            password,
-        } = registration;
-        Ok(Order::ListAccount {
-            nick: nick.clone(),
-            class: *class,
-            password: self.seal(nick, password)?,
-        })
-    }
-
-    /// Whether the nick is registered with this class and password, and its account comes from the file of registered
-    /// users.
-    #[must_use]
-    pub fn is_listed(&self, registration: &Registration) -> bool {
-        let key = folded(&registration.nick, &self.limits);
-        self.is_registered(registration) && self.read(|state| state.is_listed(&key))
-    }
-
-    /// Returns the accounts from the file of registered users that are not among `nicks`.
-    #[must_use]
-    pub fn listed_besides(&self, nicks: &[&str]) -> Vec<String> {
-        let kept: BTreeSet<String> = nicks.iter().map(|nick| folded(nick, &self.limits)).collect();
-        self.read(|state| {
-            let gone = state.listed().filter(|listed| !kept.contains(*listed));
-            let nick = |key: &str| state.account(key).map(|account| account.nick.clone());
-            gone.filter_map(nick).collect()
         })
     }
 

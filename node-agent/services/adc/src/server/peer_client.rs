@@ -95,7 +95,8 @@ impl PeerClient {
     }
 
     async fn answer(&self, request: &[u8]) -> Result<Bytes, AskError> {
-        let request = peer::decode(request).map_err(|error| AskError(format!("no question: {error}")))?;
+        let request =
+            peer::decode(request).map_err(|error| AskError(format!("cannot decode the request: {error}")))?;
         let ended = || AskError("this member's hub is stopping".to_owned());
         let reply = match request {
             PeerRequest::Ping => Reply::Here,

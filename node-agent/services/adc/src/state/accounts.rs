@@ -47,7 +47,7 @@ impl AdcState {
         nicks.map(String::as_str)
     }
 
-    /// Older members apply the users file again within seconds, so they would undo a change of one of its accounts.
+    /// Until the directory is extended, it cannot record that a change overrides an entry of the users file.
     pub(super) fn check_change_lasts(&self, order: &Order, limits: &Limits) -> Result<(), OrderError> {
         match order {
             Order::PutAccount { nick, .. } | Order::RemoveAccount { nick } => {
@@ -60,11 +60,11 @@ impl AdcState {
     /// Checks that the users file would not undo a change of the account of this folded nick.
     ///
     /// # Errors
-    /// When the account comes from the file, and not all members are upgraded.
+    /// When the account comes from the file, and the leader has yet to extend the directory.
     pub fn check_not_filed(&self, folded: &str) -> Result<(), OrderError> {
         if self.is_listed(folded) && !self.is_extended() {
             return Err(OrderError::Invalid(
-                "this account comes from usersFile: change it there, or upgrade all members of the hub",
+                "the hub is converting the accounts from usersFile: try again",
             ));
         }
         Ok(())

@@ -3,8 +3,7 @@
 use super::{AdcState, Ban, BanTarget, Limits, Order, folded};
 
 impl Order {
-    /// Makes the bans among the result of [`AdcState::orders_for`] record their nick. Every member must support
-    /// [`replication::Feature::BanLinks`].
+    /// Makes the bans among the result of [`AdcState::orders_for`] record their nick.
     pub(crate) fn linked(orders: Vec<Self>) -> Vec<Self> {
         let mut nick = None;
         let link = |order| match order {

@@ -1,7 +1,7 @@
 //! The part of the directory that only members of log format 6 can read.
 //!
-//! It exists from the first entry of that format on. Until then, entries are applied and snapshots are written exactly
-//! as by older members.
+//! It exists from the first entry of that format on, which a new leader commits at once. Earlier entries of a stored log
+//! are applied without it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +11,7 @@ use super::{Account, AdcState, BanTarget, Order, SealedPassword, Visit};
 
 /// The log format that introduced the login history, mutes of persons, address ranges, messages from the hub, bulk
 /// changes of accounts, and the hub's own certificate.
-pub const EXTENDED_FORMAT: u32 = replication::Feature::HubModeration.format();
+pub const EXTENDED_FORMAT: u32 = 6;
 /// Maximum number of the hub's own certificates. It makes another only when the key for passwords has changed.
 const CERTIFICATES_MAX: usize = 8;
 
@@ -54,7 +54,7 @@ impl OwnCertificate {
 }
 
 impl AdcState {
-    /// Whether the log has an entry of [`EXTENDED_FORMAT`], so that every member must be able to read further ones.
+    /// Whether the log has an entry of [`EXTENDED_FORMAT`].
     #[must_use]
     pub const fn is_extended(&self) -> bool {
         self.extension.is_some()

@@ -156,7 +156,7 @@ pub enum Order {
         /// The targets to ban permanently.
         bans: Vec<BanTarget>,
     },
-    /// Like [`Order::Ban`], and records whether the ban belongs to a nick. Needs [`replication::Feature::BanLinks`].
+    /// Like [`Order::Ban`], and records whether the ban belongs to a nick.
     LinkedBan {
         /// The client or the addresses.
         target: BanTarget,
@@ -167,7 +167,7 @@ pub enum Order {
         /// The nick with whose bans this one is lifted; `None` if it stands alone.
         nick: Option<String>,
     },
-    /// Gives an account another nick. Needs [`replication::Feature::HubBots`].
+    /// Gives an account another nick.
     RenameAccount {
         /// The registered nick.
         nick: String,
@@ -178,7 +178,7 @@ pub enum Order {
         /// The same password, encrypted for the new nick.
         password: SealedPassword,
     },
-    /// Adds a bot, or replaces its profile. Needs [`replication::Feature::HubBots`].
+    /// Adds a bot, or replaces its profile.
     PutBot(BotProfile),
     /// Removes a bot. Only proposed while the directory has it.
     RemoveBot {

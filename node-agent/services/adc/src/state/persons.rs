@@ -169,10 +169,6 @@ impl AdcState {
         for_ms: Option<u64>,
         limits: &Limits,
     ) -> Result<Order, OrderError> {
-        if !self.is_extended() {
-            let nick = self.connected_nick(name, limits)?;
-            return Ok(Order::Mute { nick, for_ms });
-        }
         let person = self.person(name, limits);
         let person = person.ok_or_else(|| OrderError::NoSuchUser(name.to_owned()))?;
         self.check_rank(class, &person.nick, limits)?;
@@ -229,7 +225,7 @@ impl AdcState {
     }
 
     /// Like [`AdcState::mute_of`], also for a client that is logging in, and for a guest whose nick only looks like a
-    /// muted one. `apply` must not use it, because older members do not.
+    /// muted one. `apply` must not use it, because stored entries must keep their meaning.
     pub(crate) fn mute_in_effect(
         &self,
         folded: &str,

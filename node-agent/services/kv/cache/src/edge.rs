@@ -86,16 +86,7 @@ impl Upstream for EdgeCache {
         })
     }
 
-    fn merge(
-        &self,
-        member: NodeId,
-        mut writes: Vec<(Owner, OfflineWrite)>,
-    ) -> BoxFuture<'_, Option<Outcome>> {
-        if !self.tokens.is_upgraded() {
-            // Remove the marker for writes that were made without a token. An older member would mistake the marker for
-            // a token's identity, and would fail to deduplicate a retried request.
-            writes.iter_mut().for_each(|(owner, _)| *owner = owner.unmarked());
-        }
+    fn merge(&self, member: NodeId, writes: Vec<(Owner, OfflineWrite)>) -> BoxFuture<'_, Option<Outcome>> {
         self.cache.merge(member, writes).boxed()
     }
 }

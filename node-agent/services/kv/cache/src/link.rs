@@ -151,7 +151,7 @@ impl KvCacheLink {
                 if tokens_of != Some(group) {
                     tokens.refresh(group).await.map_err(|error| {
                         self.0.line.turn();
-                        describe_error(&error)
+                        error.0
                     })?;
                 }
                 self.listen(replica, outbox, &mut sync).await
@@ -179,12 +179,12 @@ impl KvCacheLink {
         };
         // Report a lag of 0, because the real lag is unknown until the whole feed has arrived.
         let asked = self.0.line.ask(FEED_CONNECTION, request, Some(0)).await;
-        let mut replies = asked.map_err(|error| describe_error(&error))?;
+        let mut replies = asked.map_err(|error| error.0)?;
         let mut has_heard = false;
         while let Some(reply) = replies.next().await {
             let reply = reply.map_err(|error| {
                 self.0.line.turn();
-                describe_error(&error)
+                error.0
             })?;
             let received: FeedPart = peer::decode(&reply)
                 .map_err(|error| format!("cannot decode a member's response: {error}"))?;
@@ -233,10 +233,10 @@ impl KvCacheLink {
             self.0.link_state.lock().doubts_group = true;
             let request = peer::encode(&PeerRequest::Follow(sync.first_keys(group.as_u128())));
             let asked = self.0.line.ask(FEED_CONNECTION, request, None).await;
-            let first = asked.map_err(|error| describe_error(&error))?.next().await;
+            let first = asked.map_err(|error| error.0)?.next().await;
             let first = first
                 .ok_or("the response ended early")?
-                .map_err(|error| describe_error(&error))?;
+                .map_err(|error| error.0)?;
             if !matches!(peer::decode(&first), Ok(FeedPart::Keys { keys, .. }) if !keys.is_empty()) {
                 return Err(self.0.line.refuse_empty_group());
             }
@@ -275,7 +275,7 @@ impl KvCacheLink {
         member: NodeId,
         remembered: Vec<(Owner, OfflineWrite)>,
     ) -> Option<Outcome> {
-        // Older members do not check which group a request is for.
+        // An unrelated group gets no writes.
         let doubts_group = self.0.link_state.lock().doubts_group;
         let reply = match doubts_group {
             true => None,
@@ -388,32 +388,4 @@ async fn apply_update(replica: &Replica<KvState>, part: Mirrored) -> Result<(), 
     entered
         .map(drop)
         .map_err(|error| format!("this edge cache cannot store the received keys: {error}"))
-}
-
-/// The message for a failed request, with advice if the members are too old.
-fn describe_error(error: &AskError) -> String {
-    let AskError(why) = error;
-    // Older members respond with this text to a request that they cannot decode.
-    if why.contains("no question: ") {
-        return format!("the members run a version that does not support edge caches: upgrade them ({why})");
-    }
-    why.clone()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn members_that_know_no_caches_are_to_be_upgraded() {
-        // This is how members report a request that they cannot decode.
-        let error = peer::decode::<PeerRequest>(b"\x7f").unwrap_err();
-        let why = describe_error(&AskError(format!("10.0.0.1:7411: no question: {error}")));
-        assert!(
-            why.starts_with("the members run a version that does not support edge caches"),
-            "{why}"
-        );
-        let other = AskError("no answer within 20 s".to_owned());
-        assert_eq!(describe_error(&other), other.0);
-    }
 }

@@ -23,7 +23,7 @@ use kv_requests::peer::{
 use kv_requests::{Handles, metrics};
 use kv_store::{Event, KvState};
 use kv_transport::outgoing::json;
-use replication::{AskError, Feature, Replica, ReplyStream, Shutdown, same_lineage};
+use replication::{AskError, Replica, ReplyStream, Shutdown, same_lineage};
 use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
@@ -111,9 +111,8 @@ impl CacheOrigin {
                 let ClientEndpoint { port, tls } = self.handles.cluster.own_endpoint();
                 stream::iter([Ok(peer::encode(&PeerResponse::About { port, tls }))]).boxed()
             }
-            // Other members match on the prefix `no question: ` to detect an older version.
-            Ok(_) => front::refused("no question: it is not answered in parts"),
-            Err(error) => front::refused(&format!("no question: {error}")),
+            Ok(_) => front::refused("this request has no streamed response"),
+            Err(error) => front::refused(&format!("cannot decode the request: {error}")),
         })
     }
 
@@ -171,7 +170,7 @@ impl CacheOrigin {
             }
             let copy = TokensCopy {
                 tokens: self.handles.authenticator.for_caches(),
-                is_upgraded: self.replica.supports(Feature::TokenDigests),
+                is_upgraded: true,
             };
             if known != Some(copy.fingerprint()) {
                 return Ok(Some(copy));

@@ -9,9 +9,7 @@ use std::{fs, io};
 
 use base::atomic::{self, FileMode, Fsync};
 use base::blocking;
-use hyper::Method;
-use kv_api::Value;
-use kv_requests::peer::{ForwardedRequest, GroupTokens, PeerRequest, TokensCopy};
+use kv_requests::peer::{GroupTokens, PeerRequest, TokensCopy};
 use kv_store::KvState;
 use parking_lot::Mutex;
 use replication::{AskError, Replica};
@@ -19,17 +17,10 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::forwarded::{ForwardedPart, ended};
 use crate::link::{KvCacheLink, copied_group};
 
 /// Delay before a request without a response is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Polling interval for members that are too old to support a long poll.
-const POLL_EVERY: Duration = Duration::from_secs(5);
-/// How many consecutive responses from members too old to list their tokens are tolerated before the cached token list
-/// is dropped. During a rolling upgrade the next member may be a new one, so this number exceeds the number of voters
-/// in a group.
-const OLD_RESPONSES_MAX: u32 = 8;
 
 /// The copy of the group's tokens, and its synchronization. Clones share it.
 #[derive(Clone)]
@@ -49,11 +40,6 @@ struct TokensShared {
 #[derive(Default)]
 struct CopyState {
     copy: Option<Arc<TokensCopy>>,
-    /// Whether an earlier copy said that all members are upgraded. A member that has just restarted does not know it
-    /// until it has heard from the others.
-    was_upgraded: bool,
-    /// Consecutive responses from members that cannot list their tokens.
-    old_responses: u32,
     /// Why the copy could not be stored on disk.
     unstored: Option<String>,
     /// The alarm that was logged last.
@@ -94,27 +80,22 @@ impl CopiedTokens {
         self.0.changed.clone()
     }
 
-    /// Whether all members accept token digests and check the owners of offline writes; see
-    /// [`TokensCopy::is_upgraded`].
-    pub(crate) fn is_upgraded(&self) -> bool {
-        let state = self.0.state.lock();
-        state.was_upgraded || state.copy.as_ref().is_some_and(|copy| copy.is_upgraded)
-    }
-
     /// Why the group's tokens are not fully enforced here, and the consequence; `None` if they are.
     pub(crate) fn alarm(&self) -> Option<String> {
         let state = self.0.state.lock();
-        let why = match state.copy.as_ref().map(|copy| &copy.tokens) {
-            None => "no member has sent them yet",
-            Some(GroupTokens::Unlisted) => "the members are too old to list them: upgrade them",
-            Some(GroupTokens::Open | GroupTokens::Listed(_)) => return state.unstored.clone(),
-        };
+        if state
+            .copy
+            .as_ref()
+            .is_some_and(|copy| copy.tokens != GroupTokens::Unlisted)
+        {
+            return state.unstored.clone();
+        }
         let meanwhile = match self.0.has_own_file {
             true => "checks only its own tokensFile",
             false => "forwards every request to a member, and serves nothing while the WAN link is down",
         };
         Some(format!(
-            "this edge cache does not know its group's tokens ({why}); meanwhile it {meanwhile}"
+            "this edge cache does not know its group's tokens (no member has sent them yet); meanwhile it {meanwhile}"
         ))
     }
 
@@ -130,12 +111,6 @@ impl CopiedTokens {
             };
             if self.activate(fetched).await.is_err() {
                 sleep(RETRY_AFTER).await;
-            } else if self.0.state.lock().old_responses > 0 {
-                sleep(POLL_EVERY).await;
-                if self.get().is_some_and(|copy| copy.tokens != GroupTokens::Open) {
-                    // Another member may be upgraded already.
-                    self.0.cache.fail_over();
-                }
             }
         }
     }
@@ -149,35 +124,8 @@ impl CopiedTokens {
     /// Requests the tokens from a member. Returns `None` if the current copy stays.
     async fn fetch(&self, group: u128, wait: bool) -> Result<Option<TokensCopy>, AskError> {
         let known = self.get().map(|copy| copy.fingerprint());
-        match self
-            .0
-            .cache
-            .ask_for_one(&PeerRequest::Tokens { group, known, wait })
-            .await
-        {
-            // Older members respond with this text to a request that they cannot decode.
-            Err(error) if error.0.contains("no question: ") => self.fetch_from_old_member().await.map(Some),
-            fetched => fetched.inspect(|_| self.0.state.lock().old_responses = 0),
-        }
-    }
-
-    async fn fetch_from_old_member(&self) -> Result<TokensCopy, AskError> {
-        let asks_for_tokens = is_token_required(&self.0.cache).await?;
-        let mut state = self.0.state.lock();
-        state.old_responses = state.old_responses.saturating_add(1);
-        let tokens = match state.copy.as_ref().map(|copy| &copy.tokens) {
-            Some(listed @ GroupTokens::Listed(_))
-                if !asks_for_tokens || state.old_responses <= OLD_RESPONSES_MAX =>
-            {
-                listed.clone()
-            }
-            _ if asks_for_tokens => GroupTokens::Unlisted,
-            _ => GroupTokens::Open,
-        };
-        Ok(TokensCopy {
-            tokens,
-            is_upgraded: false,
-        })
+        let request = PeerRequest::Tokens { group, known, wait };
+        self.0.cache.ask_for_one(&request).await
     }
 
     /// Activates and stores a fetched copy, and logs changes of the alarm.
@@ -185,10 +133,7 @@ impl CopiedTokens {
         if let Ok(Some(copy)) = &fetched
             && self.get().as_deref() != Some(copy)
         {
-            let mut state = self.0.state.lock();
-            let former = state.copy.replace(Arc::new(copy.clone()));
-            state.was_upgraded |= former.is_some_and(|former| former.is_upgraded);
-            drop(state);
+            self.0.state.lock().copy = Some(Arc::new(copy.clone()));
             self.0.changed.send_replace(());
         }
         self.store().await;
@@ -235,20 +180,4 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
         FileMode::OwnerOnly,
         Fsync::Yes,
     )
-}
-
-/// Probes whether a member refuses a request without a token. This works with members too old to list their tokens.
-async fn is_token_required(cache: &KvCacheLink) -> Result<bool, AskError> {
-    let harmless = PeerRequest::Perform(ForwardedRequest {
-        authorization: None,
-        method: Method::GET.to_string(),
-        path: "/v1/leases/9007199254740991?consistent=false".to_owned(),
-        body: Value::empty(),
-    });
-    match cache.ask_for_one(&harmless).await? {
-        ForwardedPart::Answer(_) => Ok(false),
-        ForwardedPart::Refused { status: 401, .. } => Ok(true),
-        ForwardedPart::Refused { sentence, .. } => Err(AskError(sentence)),
-        ForwardedPart::Event(_) => Err(ended()),
-    }
 }

@@ -55,13 +55,6 @@ async fn list(service: &EtcdService, caller: &EtcdCaller) -> Result<Vec<Alarm>, 
 }
 
 async fn raise(service: &EtcdService, caller: &EtcdCaller, alarm: Alarm) -> Result<Alarm, Status> {
-    // The heartbeats of this read tell a member that has just started which formats the others read.
-    list(service, caller).await?;
-    if !service.handles.writes.takes_alarms() {
-        return Err(Status::failed_precondition(
-            "raising an alarm needs every member of the group upgraded, and running at least once since",
-        ));
-    }
     service.write(caller, &Change::RaiseAlarm(alarm)).await?;
     Ok(alarm)
 }

@@ -34,7 +34,6 @@ pub(crate) fn status(error: RequestError) -> Status {
             return Status::resource_exhausted(error.to_string());
         }
         RequestError::Busy(_)
-        | RequestError::LeaseOwnerUnknown
         | RequestError::QuotaInDoubt
         | RequestError::CancelInDoubt
         | RequestError::NotJoined => {
@@ -90,7 +89,6 @@ pub(crate) fn user_status(error: UserError) -> Status {
         UserError::Disabled => Error::AuthNotEnabled.into(),
         UserError::WrongPassword => Error::AuthFailed.into(),
         UserError::Unusable(why) => Status::invalid_argument(why),
-        UserError::Outdated => Status::failed_precondition(error.to_string()),
         UserError::Busy | UserError::Unavailable(_) => Status::unavailable(error.to_string()),
     }
 }

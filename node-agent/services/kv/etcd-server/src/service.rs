@@ -13,7 +13,6 @@ use kv_api::{Refusal, RequestOptions};
 use kv_requests::access::{self, CLIENT_ADDRESS, ETCD_TOKEN, Grant, TokenUse, ended_by};
 use kv_requests::budget::{EvictionSignal, Reserved};
 use kv_requests::deadline::Deadline;
-use kv_requests::history::HistoryError;
 use kv_requests::{Handles, RequestError, Requester};
 use kv_store::{Change, KvState, Outcome};
 use kv_transport::bodies::IncomingRequest;
@@ -176,10 +175,7 @@ impl EtcdService {
         };
         match self.handles.history.enable(caller.deadline).await {
             Ok(()) => Ok(caller),
-            Err(HistoryError::Late) => Err(caller.timeout_error.into()),
-            Err(HistoryError::Outdated(member)) => Err(Status::unavailable(format!(
-                "member {member} runs a version that does not support etcd's API: upgrade it"
-            ))),
+            Err(_) => Err(caller.timeout_error.into()),
         }
     }
 

@@ -89,7 +89,7 @@ impl NativeApi {
         Ok(match self.edge {
             None => grant,
             Some(_) => {
-                let authorization = authenticator.authorization(&grant, headers);
+                let authorization = authenticator.authorization(&grant);
                 grant.handing_on(authorization)
             }
         })

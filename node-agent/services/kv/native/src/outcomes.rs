@@ -108,9 +108,7 @@ pub(crate) fn failed(error: RequestError) -> Result<ApiResponse, Refusal> {
         RequestError::Denied(refusal) => Err(refusal.clone()),
         RequestError::TooLarge { bytes_max } => Err(Refusal::too_large(*bytes_max)),
         RequestError::EmptyKey | RequestError::ReadsTooMuch => refuse(StatusCode::BAD_REQUEST),
-        RequestError::Busy(_) | RequestError::LeaseOwnerUnknown | RequestError::NotJoined => {
-            refuse(StatusCode::SERVICE_UNAVAILABLE)
-        }
+        RequestError::Busy(_) | RequestError::NotJoined => refuse(StatusCode::SERVICE_UNAVAILABLE),
         RequestError::QuotaInDoubt | RequestError::CancelInDoubt => refuse(StatusCode::GATEWAY_TIMEOUT),
         RequestError::QuotaExceeded(_) | RequestError::NotOrdered(_) | RequestError::LimitReached(_) => {
             refuse(StatusCode::INSUFFICIENT_STORAGE)

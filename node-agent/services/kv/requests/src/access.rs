@@ -67,8 +67,8 @@ impl Level {
     }
 }
 
-/// The credential that an edge cache forwards to a member: the client's `Authorization` header, or the digest of its
-/// token. It is a secret, so `Debug` hides it.
+/// The credential that an edge cache forwards to a member: the digest of the client's token. An edge cache of the
+/// previous release may forward the `Authorization` header instead. It is a secret, so `Debug` hides it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authorization(Value);
 
@@ -79,14 +79,7 @@ impl std::fmt::Debug for Authorization {
 }
 
 impl Authorization {
-    /// The `Authorization` header of a request, if it has one.
-    #[must_use]
-    pub fn of(headers: &HeaderMap) -> Option<Self> {
-        let header = headers.get(AUTHORIZATION)?;
-        Some(Self(Value::from(header.as_bytes())))
-    }
-
-    /// Represents the token with this digest. Members accept it from log format 3 on.
+    /// Represents the token with this digest.
     pub(crate) fn of_digest(digest: TokenDigest) -> Self {
         Self(Value::from(&[&[DIGEST_MARK][..], &digest.0].concat()[..]))
     }
@@ -99,7 +92,7 @@ impl Authorization {
         }
     }
 
-    /// The inverse of [`Authorization::of`].
+    /// The forwarded header.
     #[must_use]
     pub fn headers(&self) -> HeaderMap {
         // Bytes that are not a valid header value cannot be a valid token.

@@ -38,9 +38,6 @@ pub enum RequestError {
     /// The write may still be applied. The client can look its outcome up by this ticket.
     #[error("the outcome of the request is not known yet: it may or may not be applied")]
     Unknown(Ticket),
-    /// No quorum confirmed in time who owns a lease, and an earlier attempt of this request may have been applied.
-    #[error("the lease's owner cannot be verified without a quorum: retry the request")]
-    LeaseOwnerUnknown,
     /// The write would exceed the storage quota.
     #[error("{0}")]
     QuotaExceeded(String),

@@ -1,23 +1,18 @@
 //! The MVCC history, which keeps old revisions readable. The first use of etcd's API enables it.
-//!
-//! Members of older versions cannot read the log entry that enables it, so all members are checked first.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
-use futures::future::join_all;
 use kv_store::{Change, KvState};
-use replication::{Leadership, NodeId, Replica};
-use tokio::time::{Instant, sleep_until, timeout};
+use replication::{Leadership, Replica};
+use tokio::time::{Instant, sleep_until};
 
 use crate::RequestError;
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::wait_before_retry;
 use crate::deadline::{Deadline, now, reached};
 use crate::limits::RequestLimits;
-use crate::peer::{self, PeerRequest};
 use crate::reads::ReadBarrier;
 
 /// The MVCC history may use `1 / QUOTA_PART` of the storage quota, in addition to the quota itself.
@@ -28,20 +23,9 @@ const BYTES_MIN: u64 = 1 << 20;
 pub(crate) const KEPT_FOR: Duration = Duration::from_secs(3600);
 /// How many times per retention period a member samples its revision, to estimate the age of revisions.
 const SAMPLES: u32 = 60;
-/// Timeout for a member to report that it supports the history.
-const SUPPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the first serializable read waits for the history to be enabled: longer than an fsync on a slow disk.
 const ENABLE_WAIT: Duration = Duration::from_millis(500);
-
-/// Why the history could not be enabled.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HistoryError {
-    /// The member with this name runs a version without support for it.
-    Outdated(String),
-    /// No quorum responded in time.
-    Late,
-}
 
 /// How much MVCC history a group keeps if no client compacts it.
 #[derive(Debug, Clone, Copy)]
@@ -124,7 +108,10 @@ impl MvccHistory {
     }
 
     /// Enables the history, unless it already is.
-    pub async fn enable(&self, deadline: Deadline) -> Result<(), HistoryError> {
+    ///
+    /// # Errors
+    /// When no quorum responds by the deadline.
+    pub async fn enable(&self, deadline: Deadline) -> Result<(), RequestError> {
         if self.is_enabled() {
             return Ok(());
         }
@@ -132,33 +119,33 @@ impl MvccHistory {
         Box::pin(self.propose_enabling(deadline)).await
     }
 
-    async fn propose_enabling(&self, deadline: Deadline) -> Result<(), HistoryError> {
-        while !self.is_enabled() {
-            // Another member may have enabled it already.
-            match self.barrier.linearizable(deadline, is_kept).await {
-                None => return Err(HistoryError::Late),
-                Some(true) => break,
-                Some(false) => {}
-            }
-            if self.quorum_supports_it().await? {
-                let bytes_max = self.retention().bytes_max;
-                let enabling = self.batcher.propose_internal(Change::KeepPast { bytes_max });
-                tokio::select! {
-                    _ = futures::future::join(self.record_deletions(), enabling) => {}
-                    () = reached(deadline.at) => return Err(HistoryError::Late),
-                }
-            } else {
+    async fn propose_enabling(&self, deadline: Deadline) -> Result<(), RequestError> {
+        // Another member may have enabled it already.
+        while !self
+            .barrier
+            .linearizable(deadline, is_kept)
+            .await
+            .ok_or(RequestError::Timeout)?
+        {
+            let bytes_max = self.retention().bytes_max;
+            let enabling = self.batcher.propose_internal(Change::KeepPast { bytes_max });
+            // A leader of the previous release does not start the record of deletions before the history is enabled.
+            let (_, enabled) = tokio::select! {
+                proposed = futures::future::join(self.record_deletions(), enabling) => proposed,
+                () = reached(deadline.at) => return Err(RequestError::Timeout),
+            };
+            if self.is_enabled() {
+                break;
+            } else if enabled.is_err() {
                 wait_before_retry(&self.replica, deadline.at).await;
             }
         }
         Ok(())
     }
 
-    /// Starts the record of evicted deletions, which lets quiet watches resume, once all members can keep it.
+    /// Starts the record of evicted deletions, which lets quiet watches resume.
     async fn record_deletions(&self) {
-        if !self.replica.local(KvState::is_upgraded)
-            && self.replica.supports(replication::Feature::EtcdUsersAndLeases)
-        {
+        if !self.replica.local(KvState::is_upgraded) {
             // After a failure, the leader's next periodic check repeats this.
             self.batcher
                 .propose_internal(Change::Trim { revision: 0 })
@@ -167,29 +154,8 @@ impl MvccHistory {
         }
     }
 
-    /// Whether a quorum of members reports support for the MVCC history. Fails if any member reports that it lacks
-    /// support. An unreachable member causes no error, because it is expected to return with the version that the
-    /// others run.
-    async fn quorum_supports_it(&self) -> Result<bool, HistoryError> {
-        let asked = self.replica.peers().into_iter().map(|peer| async move {
-            let request = peer::encode(&PeerRequest::About);
-            let answer = async { self.replica.ask(peer.id, request).await?.next().await.transpose() };
-            match timeout(self.replica.stretch(SUPPORT_TIMEOUT), answer).await {
-                Ok(Ok(Some(_))) => Ok(Some(peer.id)),
-                // Older members respond with this text to a request that they cannot decode.
-                Ok(Err(error)) if error.0.contains("no question: ") => Err(HistoryError::Outdated(peer.name)),
-                _ => Ok(None),
-            }
-        });
-        let mut understand: BTreeSet<NodeId> = BTreeSet::from([self.replica.id()]);
-        for answer in join_all(asked).await {
-            understand.extend(answer?);
-        }
-        Ok(self.replica.is_quorum(&understand))
-    }
-
-    /// On the leader, compacts revisions older than the retention period, and adjusts the size limit to the quota.
-    /// Never returns.
+    /// On the leader, starts the record of deletions, compacts revisions older than the retention period, and adjusts the
+    /// size limit to the quota. Never returns.
     ///
     /// Followers sample their revisions too. Otherwise no revision would age in a group with frequent leader changes.
     pub(crate) async fn compact_periodically(&self) {
@@ -216,14 +182,11 @@ impl MvccHistory {
                     .ok();
             }
             let expires = self.limits.etcd().history_kept_for.is_some();
-            if leads && kept.is_some() {
+            if leads {
                 self.record_deletions().await;
             }
             if leads && expires && kept.is_some() && old > readable_from {
-                let change = match self.replica.supports(replication::Feature::EtcdUsersAndLeases) {
-                    true => Change::Trim { revision: old },
-                    false => Change::Compact { revision: old },
-                };
+                let change = Change::Trim { revision: old };
                 self.batcher.propose_internal(change).await.ok();
             }
             tokio::select! {

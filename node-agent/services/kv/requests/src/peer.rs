@@ -49,7 +49,7 @@ pub enum PeerRequest {
     /// Requests the member's client endpoint. Members without support for the MVCC history cannot decode this request.
     About,
     /// Requests the group's tokens, without their secrets. The response is one `Option<TokensCopy>`, which is `None` if
-    /// the edge cache's copy is current. Members that do not support log format 3 cannot decode this request.
+    /// the edge cache's copy is current.
     Tokens {
         /// UUID of the group whose keys the edge cache holds; 0 for none. Only that group may respond with tokens,
         /// because another group's tokens must not give access to these keys.
@@ -59,11 +59,11 @@ pub enum PeerRequest {
         /// Whether the member waits for a change before it responds with `None` (a long poll).
         wait: bool,
     },
-    /// Renews leases, or requests their remaining TTL, at the leader. This and the next variant need log format 5.
+    /// Renews leases, or requests their remaining TTL, at the leader.
     Leases(Vec<LeaseQuery>),
     /// Waits until the recipient has applied this log index.
     AwaitApplied(u64),
-    /// Logs a client of an edge cache in. Older members cannot decode this request.
+    /// Logs a client of an edge cache in.
     Login(Login),
 }
 
@@ -100,8 +100,8 @@ pub enum LeaseStatus {
 
 /// Indexes of the [`PeerRequest`] variants whose responses are streamed.
 const IN_PARTS: std::ops::RangeInclusive<u8> = 5..=8;
-/// A flag byte that is appended to an encoded [`PeerRequest::Order`]. It tells the leader that the sender takes large
-/// outcomes from its own state machine. Older leaders ignore trailing bytes.
+/// A flag byte that is appended to an encoded [`PeerRequest::Order`]. It tells a leader of the previous release that
+/// the sender takes large outcomes from its own state machine.
 const GATHERS_READS: u8 = 1;
 /// A flag byte that follows an encoded request of an edge cache, and precedes the UUID of the group that it is for.
 const IS_ADDRESSED: u8 = 2;
@@ -213,14 +213,13 @@ pub fn encode<T: Serialize>(message: &T) -> Bytes {
         .into()
 }
 
-/// Encodes a [`PeerRequest::Order`] from a member that understands [`Outcome::Withheld`].
+/// Encodes a [`PeerRequest::Order`].
 #[must_use]
 pub fn encode_order(order: &PeerRequest) -> Bytes {
     encode(&(order, GATHERS_READS))
 }
 
-/// Encodes a request of an edge cache for the `group` that it has copied, or a successor of that. Older members serve it
-/// whatever their group is.
+/// Encodes a request of an edge cache for the `group` that it has copied, or a successor of that.
 #[must_use]
 pub fn encode_for(request: &PeerRequest, group: u128) -> Bytes {
     encode(&(request, IS_ADDRESSED, group))
@@ -232,15 +231,6 @@ pub fn addressee(request: &[u8]) -> Option<u128> {
     request.first().filter(|variant| ADDRESSED.contains(variant))?;
     let (_, flag, group): (PeerRequest, u8, u128) = decode(request).ok()?;
     (flag == IS_ADDRESSED).then_some(group)
-}
-
-/// Decodes a request, and reports whether [`encode_order`] encoded it.
-///
-/// # Errors
-/// Those of [`decode`].
-pub fn decode_question(bytes: &[u8]) -> Result<(PeerRequest, bool), postcard::Error> {
-    let (request, rest) = postcard::take_from_bytes(bytes)?;
-    Ok((request, rest.first() == Some(&GATHERS_READS)))
 }
 
 /// Whether an encoded request has a streamed response.
@@ -279,8 +269,6 @@ mod tests {
         let marked = encode_order(&order);
         assert_eq!(marked, [&encode(&order)[..], b"\x01"].concat());
         assert_eq!(decode::<PeerRequest>(&marked).unwrap(), order);
-        assert_eq!(decode_question(&marked).unwrap(), (order.clone(), true));
-        assert_eq!(decode_question(&encode(&order)).unwrap(), (order, false));
         assert_eq!(&encode(&PeerRequest::ReadIndex)[..], b"\x00");
         assert_eq!(&encode(&PeerRequest::Confirm)[..], b"\x01");
         assert_eq!(&encode(&PeerResponse::Index(300))[..], b"\x00\xac\x02");

@@ -50,9 +50,6 @@ pub enum UserError {
     /// The request failed like any other.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// A member cannot read log entries about users yet.
-    #[error("users and roles need every member of the group upgraded, and running at least once since")]
-    Outdated,
     /// Authentication is disabled.
     #[error("authentication is not enabled")]
     Disabled,
@@ -133,21 +130,13 @@ impl Users {
     /// Commits a change, which needs an administrator. It is in force on all reachable members when this returns.
     ///
     /// # Errors
-    /// Those of [`Writes::submit`], and when the group has an older member.
+    /// Those of [`Writes::submit`].
     pub async fn change(&self, change: AuthChange, requester: Requester<'_>) -> Result<(), UserError> {
-        // The heartbeats of this read also tell a member that has just started which formats the others read.
         let (auth, grant) = (self.current(requester.deadline).await?, requester.grant);
         if auth.already_has(&change) && grant.is_administrator() && !self.authenticator.is_outdated(grant) {
             return Ok(());
         }
         drop(auth);
-        if !self
-            .leader
-            .replica
-            .supports(replication::Feature::EtcdUsersAndLeases)
-        {
-            return Err(UserError::Outdated);
-        }
         self.writes
             .submit(&Change::Auth(Box::new(change)), requester)
             .await?;
@@ -250,7 +239,7 @@ impl Users {
             Some(LoginOutcome::WrongPassword) => Err(UserError::WrongPassword),
             Some(LoginOutcome::Unavailable(why)) => Err(UserError::Unavailable(why)),
             None => Err(UserError::Unavailable(
-                "a login at an edge cache needs the WAN link, and upgraded members: retry".to_owned(),
+                "a login at an edge cache needs the WAN link: retry".to_owned(),
             )),
         }
     }

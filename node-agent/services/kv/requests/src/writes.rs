@@ -83,8 +83,8 @@ impl Writes {
             {
                 return Ok(outcome);
             }
-            let change = &*self.in_group_format(change);
-            let guarded = lease_guard::guard(&self.replica, &self.barrier, change, requester).await?;
+            let change = &*self.with_group_ids(change);
+            let guarded = lease_guard::guard(change, requester);
             if let Some(reason) = self.exceeds_quota(change, requester.deadline).await {
                 return self.refuse_over_quota(reason, change, requester).await;
             }
@@ -106,9 +106,6 @@ impl Writes {
         {
             return Err(RequestError::Declined(Declined::Auth(AuthError::Denied)));
         }
-        if !self.replica.supports(replication::Feature::EtcdUsersAndLeases) {
-            return Ok(None);
-        }
         let query = LeaseQuery {
             lease,
             owner: requester.owner(),
@@ -122,18 +119,9 @@ impl Writes {
         }
     }
 
-    /// Turns the grant of a leader-timed lease into that of a log-timed one while the group has an older member.
-    /// Otherwise makes the store choose the lease's ID from this group's range.
-    fn in_group_format<'a>(&self, change: &'a Change) -> Cow<'a, Change> {
+    /// Makes the store choose a new lease's ID from this group's range.
+    fn with_group_ids<'a>(&self, change: &'a Change) -> Cow<'a, Change> {
         match *change {
-            Change::OpenLease(NewLease { lease, ttl_ms, .. })
-                if !self.replica.supports(replication::Feature::EtcdUsersAndLeases) =>
-            {
-                Cow::Owned(match lease {
-                    0 => Change::Grant { ttl_ms },
-                    lease => Change::GrantAs { lease, ttl_ms },
-                })
-            }
             Change::OpenLease(new) => {
                 let above = new.above.max(crate::leases::ids_above(self.replica.group()));
                 Cow::Owned(Change::OpenLease(NewLease { above, ..new }))

@@ -83,7 +83,9 @@ pub use view::View;
 pub use write::WriteCounts;
 
 /// The log format that adds users and roles, leader-timed leases, and the record of evicted deletions.
-pub const FORMAT_5: u32 = replication::Feature::EtcdUsersAndLeases.format();
+pub const FORMAT_5: u32 = 5;
+/// The log format that adds alarms.
+const ALARMS_FORMAT: u32 = 12;
 /// 2025-01-01 in microseconds since the Unix epoch: when the revisions of restored groups start to count.
 const REVISION_EPOCH_US: u64 = 1_735_689_600_000_000;
 /// A restored group's revision grows by one for this many microseconds since [`REVISION_EPOCH_US`]. No group sustains
@@ -178,7 +180,7 @@ impl State for KvState {
 
     fn format(&self) -> u32 {
         match (self.alarms.is_empty(), self.is_upgraded()) {
-            (false, _) => replication::Feature::EtcdAlarms.format(),
+            (false, _) => ALARMS_FORMAT,
             (_, true) => FORMAT_5,
             _ => 0,
         }

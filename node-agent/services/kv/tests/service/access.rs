@@ -117,7 +117,6 @@ async fn lease_is_refused_to_other_tokens_and_an_administrator_can_revoke_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn lease_id_that_is_granted_while_a_request_is_under_way_is_guarded() {
     let group = group_with_tokens().await;
-    eventually("all members read guards", async || group.format(0) >= 3).await;
     let ask = async |token: &str, method: &str, path: &str, body: &str| {
         group.ask_as(token, 0, method, path, body).await
     };
@@ -151,7 +150,6 @@ async fn guarded_transaction_returns_the_large_value_that_it_reads() {
     let set = serde_json::json!({"set": "app/k", "value": "v", "lease": granted.json["lease"]});
     let body = format!(r#"{{"then":[{{"get":"app/large"}},{set}]}}"#);
     for number in 0..3 {
-        eventually("all members read guards", async || group.format(number) >= 3).await;
         let done = group.ask_as(APP, number, "POST", "/v1/txn", &body).await;
         assert!(
             done.json["results"][0]["value"] == large,
@@ -485,9 +483,8 @@ async fn clients_need_a_certificate_and_have_the_rights_of_its_name() {
     // An edge cache has no token that it could forward for a certificate.
     group.use_tokens(None);
     let cache = group.start_cache("").await;
-    let is_upgraded = |stored: Vec<u8>| stored.ends_with(&[1]);
     eventually("the cache has the tokens", async || {
-        fs::read(group.data_dir(cache).join("group-tokens")).is_ok_and(is_upgraded)
+        group.data_dir(cache).join("group-tokens").exists()
     })
     .await;
     let own_blocking = ("PUT", "/v1/kv/app/k?blocking=true");

@@ -255,12 +255,8 @@ async fn cache_that_has_lost_the_tokens_serves_nothing_until_it_reaches_its_grou
 #[tokio::test(flavor = "multi_thread")]
 async fn offline_write_without_a_token_is_dropped_if_the_group_asks_for_tokens_by_then() {
     let (mut group, cache) = with_cache().await;
-    let stored = || fs::read(group.data_dir(cache).join("group-tokens")).unwrap();
-    // The last byte says that all members check offline writes.
-    eventually("the members are known to be upgraded", async || {
-        stored().ends_with(&[1])
-    })
-    .await;
+    let stored = group.data_dir(cache).join("group-tokens");
+    eventually("the cache has the tokens", async || stored.exists()).await;
     stop_members(&mut group).await;
     let write = group
         .ask(cache, "PUT", "/v1/kv/held/a?consistent=false", "offline")

@@ -104,7 +104,7 @@ async fn every_member_answers_the_large_reads_of_a_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_leader_sends_large_outcomes_only_to_members_of_older_versions() {
+async fn the_leader_sends_no_large_outcome_to_a_member() {
     let group = filled().await;
     let session = group.ask(0, "POST", "/v1/sessions", "").await.json["session"]
         .as_u64()
@@ -119,21 +119,13 @@ async fn the_leader_sends_large_outcomes_only_to_members_of_older_versions() {
         confirmed: false,
         command: Command::Batch(vec![swap]),
     };
-    let mut outcomes = Vec::new();
-    for question in [peer::encode(&order), peer::encode_order(&order)] {
-        loop {
-            let leader = group.leader().await;
-            if let PeerResponse::Ordered(ordered) = group
-                .ask_as_peer((leader + 1) % 3, leader, question.clone())
-                .await
-            {
-                outcomes.extend(ordered);
-                break;
-            }
+    let outcomes = loop {
+        let (leader, request) = (group.leader().await, peer::encode_order(&order));
+        if let PeerResponse::Ordered(outcomes) = group.ask_as_peer((leader + 1) % 3, leader, request).await {
+            break outcomes;
         }
-    }
-    assert_eq!(outcomes[0].bytes_read(), VALUE_BYTES_MAX);
-    assert!(matches!(outcomes[1], Outcome::Withheld { .. }));
+    };
+    assert!(matches!(outcomes[..], [Outcome::Withheld { .. }]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -316,11 +316,6 @@ impl Group {
         kv::peer::decode(&reply.unwrap().unwrap()).unwrap()
     }
 
-    /// The log format that a member knows the whole group to read.
-    pub(crate) fn format(&self, number: usize) -> u32 {
-        self.members[&number].replica.group_format()
-    }
-
     /// A member's Raft term.
     pub(crate) fn term(&self, number: usize) -> u64 {
         self.members[&number].replica.term()

@@ -1,7 +1,6 @@
-//! Replaces the scripts in which earlier releases kept profiles and assignments with records.
+//! Converts what earlier releases stored: an inventory without safeguards, and profiles and assignments as scripts.
 //!
-//! The leader does so whenever such a script appears, because older commands and programs still store them. A script
-//! that differs from the generated ones in any byte is an administrator's own, and stays.
+//! A script that differs from the generated ones in any byte is an administrator's own, and stays.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -22,8 +21,8 @@ use crate::{DEVICES, PROFILES, ROOT};
 const SCRIPT_BYTES_MAX: u64 = 8 << 10;
 /// Maximum number of scripts in one log entry.
 const SCRIPTS_PER_ENTRY_MAX: usize = 1000;
-/// Minimum time between two searches for scripts, and the delay before a retry.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The delay before a conversion that has failed is retried.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 const START: &str = "#!ipxe
 set quorate-device ${netX/mac:hexraw}_${uuid}_${serial:hexraw}
@@ -58,52 +57,38 @@ const RASPBERRY_PI: &str = "#!ipxe\n# The firmware of a Raspberry Pi loads its o
 /// The paths and contents of the scripts that are the same in every group.
 const CONSTANTS: [(&str, &str); 2] = [(crate::START, START), (crate::LOCAL, LOCAL)];
 
-/// Migrates scripts while this member leads and all members read the inventory. An edge cache must not run it.
+/// Converts the group's data once, when this member first leads after its start. A restored group starts too. An edge cache
+/// must not run it.
 pub async fn convert(files: Files, replica: Replica<TftpState>) -> Infallible {
-    let (mut leadership, mut applied) = (replica.leadership(), replica.applied());
-    // The files up to this log index have been looked at.
-    let mut done = 0;
-    loop {
-        let leads = leadership
-            .wait_for(|role| matches!(role, Leadership::Leader { .. }))
-            .await
-            .is_ok();
-        applied.mark_unchanged();
-        let changed = replica.local(TftpState::files_changed);
-        if !leads || changed == done && applied.changed().await.is_err() {
-            return std::future::pending().await;
-        }
-        let (changed, scripts) = replica.local(|state| (state.files_changed(), candidates(state, done)));
-        if scripts.is_empty() {
-            done = changed;
-        } else if files.supports_inventory() {
-            match migrate(&files, scripts).await {
-                Ok(()) => done = changed,
-                Err(error) => debug!(
-                    error = error_chain(&*error),
-                    "could not migrate boot scripts; retrying"
-                ),
-            }
-        }
-        sleep(CHECK_INTERVAL).await;
+    let mut leadership = replica.leadership();
+    let leads = |role: &Leadership| matches!(role, Leadership::Leader { .. });
+    while leadership.wait_for(leads).await.is_ok() {
+        let Err(error) = migrate(&files).await else {
+            break;
+        };
+        debug!(
+            error = error_chain(&*error),
+            "could not migrate boot scripts; retrying"
+        );
+        sleep(RETRY_AFTER).await;
     }
+    std::future::pending().await
 }
 
-/// The files that may be generated scripts, and were stored after the log index `done`. A source would put its own back.
-fn candidates(state: &TftpState, done: u64) -> Vec<FilePath> {
-    let files = (state.files_changed() != done).then(|| state.files_with(ROOT));
-    let scripts = files.into_iter().flatten().filter(|(path, file)| {
-        file.version > done
-            && (1..=SCRIPT_BYTES_MAX).contains(&file.size)
+/// The files that may be generated scripts. A source would put its own back.
+fn candidates(state: &TftpState) -> Vec<FilePath> {
+    let scripts = state.files_with(ROOT).filter(|(path, file)| {
+        (1..=SCRIPT_BYTES_MAX).contains(&file.size)
             && (path.as_str().starts_with(DEVICES) || path.as_str().ends_with(".ipxe"))
             && state.origin(path).is_none()
     });
     scripts.map(|(path, _)| path.clone()).collect()
 }
 
-async fn migrate(files: &Files, paths: Vec<FilePath>) -> anyhow::Result<()> {
+async fn migrate(files: &Files) -> anyhow::Result<()> {
+    files.adopt_safeguards().await?;
     let mut scripts = Vec::new();
-    for path in paths {
+    for path in files.local(candidates) {
         let file = match files.open(&path).await {
             Err(GetError::NotFound(_)) => continue,
             file => file?,

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 
-use replication::{EntrySummary, Feature, LogTime, RestoreError, State, StateChange};
+use replication::{EntrySummary, LogTime, RestoreError, State, StateChange};
 use serde::{Deserialize, Serialize};
 use tftp_inventory::Inventory;
 
@@ -37,6 +37,11 @@ pub use trash::{Actor, Trashed};
 use crate::path::FilePath;
 use folded::Folded;
 use origin::Origins;
+
+/// The log format that adds the trash and the sources' records.
+const TRASH_FORMAT: u32 = 7;
+/// The log format that adds the boot inventory.
+const INVENTORY_FORMAT: u32 = 11;
 
 /// The current version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -397,8 +402,8 @@ impl State for TftpState {
 
     fn format(&self) -> u32 {
         match (self.has_inventory(), self.is_extended) {
-            (true, _) => Feature::BootInventory.format(),
-            (_, true) => Feature::Trash.format(),
+            (true, _) => INVENTORY_FORMAT,
+            (_, true) => TRASH_FORMAT,
             _ => 0,
         }
     }

@@ -45,8 +45,7 @@ pub enum Change {
     },
     /// Changes what a Kubernetes resource owns. It needs log format 12.
     Declare(Declared),
-    /// Puts the present rules in force for all later entries. This and the following variants need the log format of
-    /// `Feature::BootSafeguards`.
+    /// Puts the present rules in force for all later entries. This and the following variants need log format 15.
     Adopt,
     /// Makes the group forget a UUID or serial number that several boards have, and never learn it again.
     Ignore(Device),
@@ -233,43 +232,13 @@ pub enum Refusal {
 }
 
 impl Change {
-    /// Whether the change can only follow a [`Change::Adopt`].
+    /// The entry for these edits.
     #[must_use]
-    pub const fn needs_safeguards(&self) -> bool {
-        matches!(
-            self,
-            Self::Ignore(_)
-                | Self::EditOnTerms { .. }
-                | Self::DeclareOnTerms(..)
-                | Self::MarkInstaller(_)
-                | Self::Expire
-        )
-    }
-
-    /// The entry for these edits, in the oldest log format that can hold them.
-    #[must_use]
-    pub fn edits(edits: Vec<(Edit, Terms)>, request: u64, is_dry_run: bool) -> Self {
-        if edits.iter().any(|(_, terms)| *terms != Terms::default()) {
-            return Self::EditOnTerms {
-                edits,
-                request,
-                is_dry_run,
-            };
-        }
-        let edits = edits.into_iter().map(|(edit, _)| edit).collect();
-        Self::Edit {
+    pub const fn edits(edits: Vec<(Edit, Terms)>, request: u64, is_dry_run: bool) -> Self {
+        Self::EditOnTerms {
             edits,
             request,
             is_dry_run,
-        }
-    }
-
-    /// The entry for a resource's device, in the oldest log format that can hold it.
-    #[must_use]
-    pub fn declare(device: DeclaredDevice, terms: Terms) -> Self {
-        match terms == Terms::default() {
-            true => Self::Declare(Declared::Device(device)),
-            false => Self::DeclareOnTerms(device, terms),
         }
     }
 }

@@ -225,7 +225,7 @@ impl Names {
     }
 
     /// Whether any rule denies, or asks for a password.
-    pub(crate) fn refuse(&self) -> bool {
+    fn refuse(&self) -> bool {
         self.rules.iter().any(|rule| rule.action == Action::Refuse)
             || self.users.iter().any(|users| !users.is_empty())
     }

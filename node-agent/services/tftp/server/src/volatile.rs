@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use replication::{Feature, Replica};
+use replication::Replica;
 use tftp_files::state::{NewSession, SessionId, SessionKey, SessionRecord, TftpState};
 
 /// The largest file whose download bypasses the log.
@@ -88,8 +88,7 @@ impl VolatileDownloads {
 
     /// Whether a small download between these addresses may bypass the log.
     pub(crate) fn admit(&self, key: &SessionKey) -> bool {
-        self.replica.supports(Feature::VolatileTable)
-            && self.replica.volatile().has_room()
+        self.replica.volatile().has_room()
             && !self.replica.volatile().is_degraded()
             && !self.is_log_unsettled.load(Ordering::Relaxed)
             && self.replica.local(|state| state.session_by_key(key).is_none())

@@ -101,11 +101,6 @@ impl SourceControl {
                 "there is no such source: `files ls` shows the source of each file",
             ));
         }
-        if !self.files.supports(replication::Feature::Trash) {
-            return Err(DecisionError::Refused(
-                "a member may run an older version: upgrade all members first",
-            ));
-        }
         let command = Command::Source {
             source: source.to_owned(),
             change,
@@ -205,10 +200,7 @@ impl Orphans {
                 .as_ref()
                 != Some(definition)
         })?;
-        Some(match self.control.files.supports(replication::Feature::Trash) {
-            true => format!("until the source `{pending}` has been imported"),
-            false => "until all members are upgraded".to_owned(),
-        })
+        Some(format!("until the source `{pending}` has been imported"))
     }
 
     async fn remove(&self, source: &str) -> Result<(), ProposeError> {

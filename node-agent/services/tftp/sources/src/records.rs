@@ -149,6 +149,6 @@ impl Records {
     /// Returns whether the change was committed.
     async fn commit(&self, change: SourceChange) -> bool {
         let files = &self.orphans.control.files;
-        files.supports(replication::Feature::Trash) && files.record(&self.name, change).await.is_ok()
+        files.record(&self.name, change).await.is_ok()
     }
 }

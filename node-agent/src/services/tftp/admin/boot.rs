@@ -39,7 +39,7 @@ impl Adapter {
         self.files.change_boot(change).await.map_err(|error| match error {
             BootError::Propose(error) => propose_error(error),
             BootError::Refused(Refusal::Full) => FileError::Full(error.to_string()),
-            BootError::Refused(_) | BootError::NotUpgraded => FileError::Inapplicable(error.to_string()),
+            BootError::Refused(_) => FileError::Inapplicable(error.to_string()),
             BootError::NotRelayed(why) => FileError::Unavailable(why),
         })
     }
@@ -362,7 +362,7 @@ impl Adapter {
     async fn declare_device(self, call: Call, declared: OnTerms<DeclaredDevice>) -> Result<(), FileError> {
         let terms = input::terms(&declared, declared.device.installation.is_some())?;
         let device = input::declared_device(call.name().to_owned(), declared.device)?;
-        self.change(Change::declare(device, terms)).await.map(drop)
+        self.change(Change::DeclareOnTerms(device, terms)).await.map(drop)
     }
 
     async fn release_device(self, call: Call, (): ()) -> Result<(), FileError> {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::super::NOT_UPGRADED;
 use super::{HubAdmin, HubAdminError};
 use crate::state::{Activity, AdcState};
 
@@ -25,12 +24,9 @@ impl HubAdmin {
     /// which alone can tell a number of a former hub from one that it has not applied yet.
     ///
     /// # Errors
-    /// When this member does not lead, or not all members are upgraded.
+    /// When this member does not lead.
     pub async fn activities(&self, from: Option<u64>, wait: Duration) -> Result<Activities, HubAdminError> {
         self.confirm_leadership().await?;
-        if !self.replica.supports(replication::Feature::HubModeration) {
-            return Err(HubAdminError::Invalid(NOT_UPGRADED));
-        }
         let mut applied = self.replica.applied();
         let from = from.unwrap_or_else(|| self.read(AdcState::next_activity));
         let waiting =

@@ -18,8 +18,8 @@ impl HubAdmin {
     /// Adds a bot, or replaces its profile.
     ///
     /// # Errors
-    /// When the profile is invalid or clashes with another bot, a user or a command of the hub; when not all members are
-    /// upgraded; or when the outcome is unknown.
+    /// When the profile is invalid or clashes with another bot, a user or a command of the hub;
+    /// or when the outcome is unknown.
     pub async fn put_bot(&self, by: &str, profile: BotProfile) -> Result<String, HubAdminError> {
         self.confirm_leadership().await?;
         if profile.commands.keys().any(|name| is_builtin(name)) {

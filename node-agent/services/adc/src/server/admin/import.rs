@@ -29,7 +29,7 @@ impl HubAdmin {
     /// repeat. With `is_dry_run` it only reports. Only works on the leader.
     ///
     /// # Errors
-    /// When this member does not lead, not all members are upgraded, or the outcome is unknown.
+    /// When this member does not lead, or the outcome is unknown.
     pub async fn import(
         &self,
         by: &str,

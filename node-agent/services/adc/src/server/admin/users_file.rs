@@ -1,17 +1,9 @@
 //! Makes the hub's accounts follow the file of registered users.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use super::{BULK_ACCOUNTS_MAX, HubAdmin, HubAdminError, Registration};
 use crate::state::{FileChange, Order, OrderError, folded};
-
-/// With more changes than this, the leader waits for the members to report that they read bulk orders. Single orders take
-/// one commit and one line of the audit log each.
-const SINGLE_ORDERS_MAX: usize = 100;
-/// How long the leader waits for that. A new member reports its format as soon as it has started; an old one never does.
-const FORMATS_WAIT: Duration = Duration::from_secs(10);
-const FORMATS_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 impl HubAdmin {
     /// Registers the file's users, and removes the accounts that came from the file but are no longer in it. An account
@@ -100,22 +92,11 @@ impl HubAdmin {
             }
             changes.push(change);
         }
-        if changes.len() > SINGLE_ORDERS_MAX {
-            self.await_formats().await;
-        }
-        for order in self.orders_of(changes) {
-            self.order_one(by, order).await?;
+        for changes in changes.chunks(BULK_ACCOUNTS_MAX) {
+            let changes = changes.to_vec();
+            self.order_one(by, Order::FollowFile { changes }).await?;
         }
         Ok(refused)
-    }
-
-    async fn await_formats(&self) {
-        let upgraded = async {
-            while !self.replica.supports(replication::Feature::HubModeration) {
-                tokio::time::sleep(FORMATS_CHECK_EVERY).await;
-            }
-        };
-        tokio::time::timeout(FORMATS_WAIT, upgraded).await.ok();
     }
 
     fn removals(&self, users: &[Registration]) -> Vec<FileChange> {
@@ -158,25 +139,5 @@ impl HubAdmin {
                 _ => Some(FileChange::Put(self.account(user)?)),
             },
         )
-    }
-
-    fn orders_of(&self, changes: Vec<FileChange>) -> Vec<Order> {
-        if self.replica.supports(replication::Feature::HubModeration) {
-            let bulk = |changes: &[FileChange]| Order::FollowFile {
-                changes: changes.to_vec(),
-            };
-            return changes.chunks(BULK_ACCOUNTS_MAX).map(bulk).collect();
-        }
-        let single = |change| match change {
-            FileChange::Put(account) => Some(Order::ListAccount {
-                nick: account.nick,
-                class: account.class,
-                password: account.password,
-            }),
-            FileChange::Remove(nick) => Some(Order::UnlistAccount { nick }),
-            // No entry is overridden before the upgrade.
-            FileChange::Class { .. } => None,
-        };
-        changes.into_iter().filter_map(single).collect()
     }
 }

@@ -8,7 +8,7 @@ use tokio_util::task::TaskTracker;
 
 use super::super::events::ToWorker;
 use super::super::peer_client::PeerClient;
-use super::super::{NOT_UPGRADED, orders_for, renaming, render};
+use super::super::{orders_for, renaming, render};
 use super::{Client, Hub, lists};
 use crate::message::Sid;
 use crate::peer::Setting;
@@ -44,10 +44,6 @@ impl Setter {
     }
 
     fn start(&self, sid: Sid, setting: Setting) -> Result<(), &'static str> {
-        // An older member could neither answer the request nor run a configuration with newer options.
-        if !self.link.replica.supports(replication::Feature::HubModeration) {
-            return Err(NOT_UPGRADED);
-        }
         let place = self.responses.clone().try_reserve_owned();
         let (place, link) = (
             place.map_err(|_| "Too many changes are waiting: try again.")?,

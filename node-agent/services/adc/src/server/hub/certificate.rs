@@ -65,7 +65,7 @@ impl Hub {
         let Some(vault) = self
             .vault
             .as_ref()
-            .filter(|vault| is_needed && !vault.keys().is_locked && self.maintenance.may_extend())
+            .filter(|vault| is_needed && !vault.keys().is_locked && self.maintenance.has_lease())
         else {
             return;
         };

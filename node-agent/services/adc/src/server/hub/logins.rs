@@ -33,11 +33,11 @@ impl Hub {
         );
     }
 
-    /// On the leader: commits the configured retention if the directory has another one, or none yet.
+    /// On the leader: commits the configured retention if the directory has another one, or none yet. The first such
+    /// entry also extends the directory.
     pub(super) fn keep_visits(&self) {
         let for_ms = self.options.policy.visits_for_ms;
-        if self.replica.local(|state| state.visits_for_ms() != Some(for_ms)) && self.maintenance.may_extend()
-        {
+        if self.replica.local(|state| state.visits_for_ms() != Some(for_ms)) && self.maintenance.has_lease() {
             self.maintenance.order(Command::KeepVisits { for_ms });
         }
     }

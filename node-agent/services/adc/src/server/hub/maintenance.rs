@@ -209,12 +209,9 @@ impl Maintenance {
         }
     }
 
-    /// Whether this member leads, and every member can read entries of the extended format.
-    pub(super) fn may_extend(&self) -> bool {
-        let replica = &self.link.replica;
-        self.link.leads()
-            && replica.lease().is_valid()
-            && replica.supports(replication::Feature::HubModeration)
+    /// Whether this member leads, and its lease is valid.
+    pub(super) fn has_lease(&self) -> bool {
+        self.link.leads() && self.link.replica.lease().is_valid()
     }
 
     /// Proposes a command on a best-effort basis.

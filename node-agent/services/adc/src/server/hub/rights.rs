@@ -69,8 +69,8 @@ impl Hub {
         }
     }
 
-    /// After a new ban, disconnects the guests whose nicks are disguises of a banned one. The log cannot, because older
-    /// members would not.
+    /// After a new ban, disconnects the guests whose nicks are disguises of a banned one. The log cannot, because
+    /// stored entries of bans must keep their meaning.
     pub(super) fn follow_bans(&mut self) {
         let last = self.replica.local(AdcState::last_ban);
         if std::mem::replace(&mut self.logins.rights.seen_ban, last) == last {

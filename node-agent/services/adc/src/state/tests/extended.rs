@@ -165,7 +165,7 @@ fn account(nick: &str) -> Account {
 }
 
 #[test]
-fn before_the_upgrade_a_change_that_the_users_file_would_undo_is_refused() {
+fn before_the_extension_a_change_that_the_users_file_would_undo_is_refused() {
     let mut log = Log::new();
     let Account {
         nick,
@@ -183,13 +183,6 @@ fn before_the_upgrade_a_change_that_the_users_file_would_undo_is_refused() {
     };
     let refused = log.state.orders_for(Class::Owner, remove(), &LIMITS).unwrap_err();
     assert!(refused.to_string().contains("usersFile"), "{refused}");
-    log.claim(1, 0, 0, 1, "guest");
-    let (nick, for_ms) = ("guest".to_owned(), None);
-    let mutes = log
-        .state
-        .orders_for(Class::Owner, Order::Mute { nick, for_ms }, &LIMITS);
-    assert!(!mutes.unwrap()[0].is_extended());
-    log.leave(0);
     assert_eq!(log.state.snapshot()[0], SNAPSHOT_VERSION_LISTED);
     log.apply(Command::KeepVisits { for_ms: 0 });
     assert!(log.state.orders_for(Class::Owner, remove(), &LIMITS).is_ok());

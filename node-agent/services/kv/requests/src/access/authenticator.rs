@@ -322,24 +322,16 @@ impl Authenticator {
         Ok(renewed)
     }
 
-    /// The credential that an edge cache forwards with a client's request: the token's digest, or the token itself if
-    /// the members are too old to accept digests.
-    pub fn authorization(&self, grant: &Grant, headers: &HeaderMap) -> Option<Authorization> {
+    /// The credential that an edge cache forwards with a client's request: the token's digest.
+    pub fn authorization(&self, grant: &Grant) -> Option<Authorization> {
         let (credential, copy) = (grant.credential()?, self.upstream.as_ref()?.tokens());
         let digest = match (credential, copy.as_ref().map(|copy| &copy.tokens)) {
             (_, Some(GroupTokens::Listed(table))) => table.digest_of(credential),
             (Credential::Token(digest) | Credential::Expiring(digest, _), _) => Some(*digest),
-            (Credential::Certificate(_), _) => None,
+            (Credential::Certificate(_), Some(GroupTokens::Open)) => None,
+            (Credential::Certificate(_), _) => self.tokens(|own| own.table().digest_of(credential)).flatten(),
         };
-        let token = match credential {
-            _ if copy.as_ref().is_some_and(|copy| copy.is_upgraded) => None,
-            Credential::Token(_) | Credential::Expiring(..) => Authorization::of(headers),
-            Credential::Certificate(name) => {
-                let header = self.tokens(|tokens| tokens.header_of(name)).flatten();
-                header.and_then(|header| Authorization::of(&HeaderMap::from_iter([(AUTHORIZATION, header)])))
-            }
-        };
-        token.or_else(|| digest.map(Authorization::of_digest))
+        digest.map(Authorization::of_digest)
     }
 
     /// This member's tokens, in the form that it sends to edge caches.

@@ -9,7 +9,7 @@ use kv_store::Owner;
 use serde::Deserialize;
 
 use super::table::{Credential, TokenDigest, TokenRule, TokenTable};
-use super::{Grant, Level, SCHEME};
+use super::{Grant, Level};
 
 /// The JSON structure of the tokens file.
 #[derive(Debug, Clone, Deserialize)]
@@ -109,15 +109,6 @@ impl Tokens {
     pub fn rules(&self, name: &str) -> Vec<(Level, Arc<str>)> {
         let named = self.entries.iter().filter(|entry| entry.name == name);
         named.map(|entry| (entry.access, entry.prefix.clone())).collect()
-    }
-
-    /// The `Authorization` header for the first token with this name; `None` if no token has the name.
-    #[must_use]
-    pub fn header_of(&self, name: &str) -> Option<HeaderValue> {
-        let entry = self.entries.iter().find(|entry| entry.name == name)?;
-        let mut header = HeaderValue::from_str(&format!("{SCHEME} {}", entry.token)).ok()?;
-        header.set_sensitive(true);
-        Some(header)
     }
 
     /// Whether `token` is a token with this name. All tokens are compared, each in constant time.

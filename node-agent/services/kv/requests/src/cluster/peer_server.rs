@@ -55,8 +55,8 @@ impl PeerServer {
     /// # Errors
     /// When the request cannot be decoded, has a streamed response, or finds no memory.
     pub async fn serve(&self, request: &[u8]) -> Result<Bytes, AskError> {
-        let (request, gathers_reads) =
-            peer::decode_question(request).map_err(|error| AskError(format!("no question: {error}")))?;
+        let request =
+            peer::decode(request).map_err(|error| AskError(format!("cannot decode the request: {error}")))?;
         let reply = match request {
             PeerRequest::ReadIndex => index_reply(self.leader.index_here(Duration::ZERO).await),
             PeerRequest::Confirm => index_reply(
@@ -75,8 +75,7 @@ impl PeerServer {
                     false => Ok(()),
                 };
                 order_reply(match is_led {
-                    Ok(()) if gathers_reads => self.leader.order_here(command).await,
-                    Ok(()) => self.leader.order_for_older_member(command).await,
+                    Ok(()) => self.leader.order_here(command).await,
                     Err(reason) => Err(reason),
                 })
             }
@@ -99,7 +98,7 @@ impl PeerServer {
             | PeerRequest::Perform(_)
             | PeerRequest::About
             | PeerRequest::Tokens { .. } => {
-                return Err(AskError("no question: it is answered in parts".to_owned()));
+                return Err(AskError("this request has a streamed response".to_owned()));
             }
         };
         Ok(peer::encode(&reply))

@@ -1,12 +1,11 @@
 //! Sends proposals and read-index requests to the leader, whether that is this member or another one.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
 use front::{Leader, Peers};
-use kv_store::{Change, Command, KvState, Outcome, Request};
+use kv_store::{Change, Command, KvState, Outcome};
 use parking_lot::Mutex;
 use replication::{Leadership, NodeId, ProposeError, ReadError, Replica};
 use tokio::sync::watch;
@@ -31,9 +30,6 @@ const CONFIRM_WAIT: Duration = Duration::from_millis(200);
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 /// Maximum size of a peer's response.
 const REPLY_BYTES_MAX: usize = 256 << 20;
-/// Maximum bytes of large outcomes that the leader sends per log entry to an older member, which cannot collect them
-/// from its own state machine.
-const SENT_OUTCOMES_BYTES_MAX: usize = 16 << 20;
 
 /// Delay before a request to the leader is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -287,29 +283,6 @@ impl LeaderClient {
             ProposeError::StorageFull => NoOutcome::NotOrdered(NotOrdered::StorageFull),
             ProposeError::Stopping | ProposeError::OutcomeUnknown => NoOutcome::InDoubt,
         })
-    }
-
-    /// Commits a command for a member that does not know [`Outcome::Withheld`], and collects the large outcomes on its
-    /// behalf.
-    pub(crate) async fn order_for_older_member(&self, command: Command) -> Result<Vec<Outcome>, NoOutcome> {
-        let Command::Batch(requests) = &command;
-        let bytes_left = Arc::new(AtomicUsize::new(SENT_OUTCOMES_BYTES_MAX));
-        let expect = |request: &Request| {
-            let expect = || {
-                self.outcomes
-                    .expect(&self.replica, request.id(), Some(bytes_left.clone()))
-            };
-            request.change.reads().then(expect)
-        };
-        let expected: Vec<_> = requests.iter().map(expect).collect();
-        let outcomes = self.order_here(command).await?.into_iter().zip(expected);
-        let whole = outcomes.map(|(outcome, expected)| match outcome {
-            Outcome::Withheld { index, fallback } => expected
-                .and_then(|expected| expected.take(index))
-                .unwrap_or(*fallback),
-            outcome => outcome,
-        });
-        Ok(whole.collect())
     }
 
     /// Sends a request to the leader; `None` if no response arrives, or the leader changes meanwhile.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kv_store::{KvState, Outcome, OutcomeSink, RequestId};
@@ -24,13 +24,8 @@ pub(crate) struct OutcomeCollector {
     next: AtomicU64,
 }
 
-#[derive(Debug)]
-struct OutcomeSlot {
-    /// The bytes that all slots sharing this counter may still take; `None` for no limit.
-    bytes_left: Option<Arc<AtomicUsize>>,
-    /// The latest outcome, with the index of its log entry.
-    outcome: Option<(u64, Outcome)>,
-}
+/// The latest outcome of a request, with the index of its log entry.
+type OutcomeSlot = Option<(u64, Outcome)>;
 
 /// A registration for the outcome of one request. Dropping it unregisters the request.
 pub(crate) struct ExpectedOutcome<'a> {
@@ -44,40 +39,24 @@ impl OutcomeCollector {
         self: &'a Arc<Self>,
         replica: &Replica<KvState>,
         request: RequestId,
-        bytes_left: Option<Arc<AtomicUsize>>,
     ) -> ExpectedOutcome<'a> {
         replica.local(|state| state.attach(self));
         let key = (request, self.next.fetch_add(1, Ordering::Relaxed));
-        let outcome = None;
-        self.slots.lock().insert(key, OutcomeSlot { bytes_left, outcome });
+        self.slots.lock().insert(key, None);
         ExpectedOutcome { outcomes: self, key }
-    }
-}
-
-impl OutcomeSlot {
-    fn bytes_wanted(&self) -> usize {
-        let left = self.bytes_left.as_ref();
-        left.map_or(usize::MAX, |left| left.load(Ordering::Relaxed))
     }
 }
 
 impl OutcomeSink for OutcomeCollector {
     fn bytes_wanted(&self, request: RequestId) -> usize {
         let slots = self.slots.lock();
-        let waiting = slots.range((request, 0)..=(request, u64::MAX));
-        waiting.map(|(_, slot)| slot.bytes_wanted()).max().unwrap_or(0)
+        let mut waiting = slots.range((request, 0)..=(request, u64::MAX));
+        waiting.next().map_or(0, |_| usize::MAX)
     }
 
     fn deliver(&self, request: RequestId, index: u64, outcome: &Outcome) {
-        let bytes = outcome.bytes_read();
         for (_, slot) in self.slots.lock().range_mut((request, 0)..=(request, u64::MAX)) {
-            if bytes > slot.bytes_wanted() {
-                continue;
-            }
-            if let Some(left) = &slot.bytes_left {
-                left.fetch_sub(bytes, Ordering::Relaxed);
-            }
-            slot.outcome = Some((index, outcome.clone()));
+            *slot = Some((index, outcome.clone()));
         }
     }
 }
@@ -86,7 +65,7 @@ impl ExpectedOutcome<'_> {
     /// The outcome of the log entry at `index`, if this member has applied the entry and collected its outcome.
     pub(crate) fn take(&self, index: u64) -> Option<Outcome> {
         let mut slots = self.outcomes.slots.lock();
-        let outcome = &mut slots.get_mut(&self.key)?.outcome;
+        let outcome = slots.get_mut(&self.key)?;
         // Accept only the outcome from the log entry at `index`. An earlier attempt of the request may have a different
         // outcome, because an attempt that changed nothing is not recorded and is executed again.
         let (_, outcome) = outcome.take_if(|(at, _)| *at >= index)?;

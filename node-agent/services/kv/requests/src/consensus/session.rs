@@ -2,11 +2,10 @@
 //! retry the write without applying it twice.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use kv_api::Ticket;
 use kv_store::{Change, KvState, Outcome, Owner, RequestId};
-use replication::{Feature, Leadership, NodeId, Replica};
+use replication::{NodeId, Replica};
 use tokio::sync::{Notify, watch};
 
 use super::batcher::{Batcher, PendingRequest, Proposal};
@@ -15,32 +14,13 @@ use super::sequence::{SequenceNumber, SequenceTracker};
 use crate::Requester;
 use crate::deadline::{Deadline, reached};
 
-/// A new group checks this often, at this interval, whether all members have reported that format.
-const FORMAT_CHECKS_MAX: u32 = 50;
-const FORMAT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-
 /// The change that opens a session. Its ID is from this group's range, so that a store that was rebuilt empty does not
 /// take an old client's request for the retry of another client's.
 pub(crate) fn opening(replica: &Replica<KvState>, member: Option<NodeId>) -> Change {
     let above = crate::leases::ids_above(replica.group());
-    match replica.local(KvState::last_session) < above && replica.supports(Feature::SessionRanges) {
+    match replica.local(KvState::last_session) < above {
         true => Change::OpenAbove { member, above },
         false => Change::Open { member },
-    }
-}
-
-/// Before a group's first session, waits for the members' formats. They arrive with the first leader's heartbeats.
-async fn await_formats(replica: &Replica<KvState>) {
-    let mut checks = 0;
-    while checks < FORMAT_CHECKS_MAX
-        && replica.local(KvState::last_session) == 0
-        && !replica.supports(Feature::SessionRanges)
-    {
-        checks += u32::from(!matches!(
-            *replica.office().borrow(),
-            Leadership::Follower { leader: None }
-        ));
-        tokio::time::sleep(FORMAT_CHECK_INTERVAL).await;
     }
 }
 
@@ -167,7 +147,6 @@ impl MemberSession {
         loop {
             let member = self.replica.id();
             if member != 0 && self.numbers.session() == 0 {
-                await_formats(&self.replica).await;
                 let open = opening(&self.replica, Some(member));
                 if let Ok(Outcome::Opened { session }) = self.batcher.propose_internal(open).await {
                     self.numbers.begin(session);

@@ -14,7 +14,7 @@ const MAGIC: &[u8] = b"QRKVTOK1";
 pub enum GroupTokens {
     /// The group has no tokens file.
     Open,
-    /// The group requires tokens, but its members are too old to list them.
+    /// The group requires unknown tokens. Only a copy that an earlier release has stored says so.
     Unlisted,
     /// The group requires one of these tokens.
     Listed(TokenTable),
@@ -25,7 +25,7 @@ pub enum GroupTokens {
 pub struct TokensCopy {
     /// The group's tokens.
     pub tokens: GroupTokens,
-    /// Whether all members accept digests in place of tokens, and check the owners of offline writes.
+    /// Members always set it. Without it, an edge cache of the previous release forwards tokens instead of their digests.
     pub is_upgraded: bool,
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kv_store::{Alarm, AlarmKind, KvState};
-use replication::Feature;
 use tokio::time::Instant;
 
 use super::Writes;
@@ -37,12 +36,6 @@ impl Writes {
             member: self.replica.id(),
         }));
         alarms
-    }
-
-    /// Whether all members read the log entries of alarms.
-    #[must_use]
-    pub fn takes_alarms(&self) -> bool {
-        self.replica.supports(Feature::EtcdAlarms)
     }
 
     /// Whether the store is full, or this member has refused a write within the last minute and no space was freed since.

@@ -81,7 +81,7 @@ impl Proposer {
     ) -> Result<Outcome, RequestError> {
         // The client may have sent an earlier attempt to another member, which forwarded it to the leader.
         let mut in_doubt = matches!(identity, WriteIdentity::Client { first: false, .. });
-        let expect = || self.outcomes.expect(&self.replica, identity.request(), None);
+        let expect = || self.outcomes.expect(&self.replica, identity.request());
         let expected = change.reads().then(expect);
         loop {
             let change = if in_doubt && deadline.is_over() {

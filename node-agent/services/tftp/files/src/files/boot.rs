@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use replication::{AskError, Feature, Leadership, ProposeError, ReplyStream};
+use replication::{AskError, Leadership, ProposeError, ReplyStream};
 use serde::{Deserialize, Serialize};
 use tftp_inventory::{Change, Confirmation, Edited, Identity, Refusal};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::cache::uncached::Uncached;
 use super::forward::{DeclineKind, Declined};
@@ -17,9 +17,6 @@ use super::peer::{ContentResponse, Request, encode_request, next_response};
 use super::{FilesOf, Group};
 use crate::state::{Actor, Command, Outcome, TftpState};
 
-/// How long a change waits for the members' log formats, which a new leader learns within a few heartbeats.
-const FORMAT_WAIT: Duration = Duration::from_secs(3);
-const FORMAT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the clock is compared with the next deadline. A ticket is refused on time whatever this is.
 const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,11 +35,6 @@ pub enum BootError {
     /// The change does not apply.
     #[error(transparent)]
     Refused(Refusal),
-    /// A member cannot read the change's log format.
-    #[error(
-        "devices, profiles and one-time boots wait until every member and edge cache of the group is upgraded; until then, the former version's commands can assign"
-    )]
-    NotUpgraded,
     /// See [`ProposeError`]. After [`ProposeError::OutcomeUnknown`] the change may still have been made.
     #[error("could not commit the change to the Raft log")]
     Propose(#[source] ProposeError),
@@ -85,10 +77,18 @@ impl<G: Group> FilesOf<G> {
         self.inner.group.wall_ms()
     }
 
-    /// Whether all members read the log format of the inventory.
-    #[must_use]
-    pub fn supports_inventory(&self) -> bool {
-        self.supports(Feature::BootInventory)
+    /// Puts the inventory's safeguards into force, unless the log already has. Leader only.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub async fn adopt_safeguards(&self) -> Result<(), ProposeError> {
+        if !self.local(|state| state.inventory().has_safeguards()) {
+            self.inner
+                .group
+                .propose(Command::Boot(Box::new(Change::Adopt)))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Commits a change of devices or profiles. The files that it removes go to the trash. Leader only.
@@ -99,27 +99,8 @@ impl<G: Group> FilesOf<G> {
         if let Leadership::Follower { leader } = *self.inner.group.leadership().borrow() {
             return Err(BootError::Propose(ProposeError::NotLeader { leader }));
         }
-        let feature = match &change {
-            change if change.needs_safeguards() => Feature::BootSafeguards,
-            Change::Declare(_) => Feature::DeclaredRecords,
-            _ => Feature::BootInventory,
-        };
-        let upgraded = async {
-            while !self.supports(feature) {
-                sleep(FORMAT_CHECK_INTERVAL).await;
-            }
-        };
-        timeout(FORMAT_WAIT, upgraded)
-            .await
-            .map_err(|_| BootError::NotUpgraded)?;
-        if self.supports(Feature::BootSafeguards) && !self.local(|state| state.inventory().has_safeguards()) {
-            let adopted = self
-                .inner
-                .group
-                .propose(Command::Boot(Box::new(Change::Adopt)))
-                .await;
-            adopted.map_err(BootError::Propose)?;
-        }
+        // A new leader does this at once, but a change may arrive first.
+        self.adopt_safeguards().await.map_err(BootError::Propose)?;
         let outcome = match change {
             // A migrated script that came back from the trash would arm its one-time boot again.
             Change::Migrate(_) => self.inner.group.propose(Command::Boot(Box::new(change))).await,
@@ -177,7 +158,7 @@ impl<G: Group> FilesOf<G> {
 
     async fn commit_report(&self, report: BootReport) -> Result<(), BootError> {
         let change = match report {
-            // An edge cache does not know which identifiers are ignored, and an older one would merge records.
+            // An edge cache does not know which identifiers are ignored.
             BootReport::Observed(identity)
                 if !self.local(|state| state.inventory().would_learn(&identity)) =>
             {

@@ -98,7 +98,7 @@ pub trait FileUpstream: Clone + Send + Sync + 'static {
     fn followed_group(&self) -> Option<Uuid> {
         None
     }
-    /// Records the group whose file list the cache has accepted. Older members do not send their group's UUID.
+    /// Records the group whose file list the cache has accepted.
     fn accept_group(&self, _group: Option<Uuid>) {}
     /// Reports that the cache has rejected the empty file list of an unrelated group. Returns the error message.
     fn refuse_empty_group(&self) -> String {

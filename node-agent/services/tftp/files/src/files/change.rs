@@ -1,7 +1,7 @@
 //! Commits a source's new, changed and removed files in one log entry, so that clients see all or none of them.
 //!
-//! A change that does not fit into one entry takes several, and so does any change while a member runs a version
-//! without such entries. New files then come first and removals last, so that no file names one that is missing.
+//! A change that does not fit into one entry takes several. New files then come first and removals last,
+//! so that no file names one that is missing.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -9,7 +9,7 @@ use std::error::Error;
 use base::error_chain;
 use bytes::Bytes;
 use futures::Stream;
-use replication::{Feature, Leadership, NodeId};
+use replication::{Leadership, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -189,15 +189,16 @@ impl<'a, G: Group> StagedChange<'a, G> {
                 put,
                 remove,
             };
-            if group.format() >= Feature::AtomicSourceChanges.format() {
-                match self.files.change_via_leader(change.clone()).await {
-                    Ok(()) => continue,
-                    // A full disk still has room for the small entries of single removals.
-                    Err(declined) if declined.kind == DeclineKind::NoRoom && change.put.is_empty() => {}
-                    Err(declined) => return Err(declined),
+            match self.files.change_via_leader(change.clone()).await {
+                // A full disk still has room for the small entries of single removals.
+                Err(declined) if declined.kind == DeclineKind::NoRoom && change.put.is_empty() => {
+                    for path in change.remove {
+                        let removed = self.files.remove_anywhere(&change.source, path).await;
+                        removed.map_err(failed)?;
+                    }
                 }
+                committed => committed?,
             }
-            self.files.change_file_by_file(change).await?;
         }
     }
 }
@@ -261,10 +262,6 @@ impl<G: Group> FilesOf<G> {
         }
         let _accepted = self.review(&put, &remove, PutMode::Of(&source)).await?;
         self.replicate_all(&put).await?;
-        // An older member may have joined since the caller checked.
-        if self.inner.group.format() < Feature::AtomicSourceChanges.format() {
-            return Err(failed("a member may run an older version".to_owned()));
-        }
         let FileLimits {
             files_max,
             content_bytes_max,
@@ -282,20 +279,6 @@ impl<G: Group> FilesOf<G> {
             Outcome::TooManyFiles => Err(PutError::TooManyFiles { files_max }.into()),
             _ => Err(self.too_large().into()),
         }
-    }
-
-    async fn change_file_by_file(&self, change: Change) -> Result<(), Declined> {
-        for file in change.put {
-            match self.commit_via_leader(file, true, Some(&change.source)).await {
-                Err(declined) if declined.kind != DeclineKind::Exists => return Err(declined),
-                // A file that a client or another source has just stored is skipped, as in one entry.
-                _ => {}
-            }
-        }
-        for path in change.remove {
-            self.remove_anywhere(&change.source, path).await.map_err(failed)?;
-        }
-        Ok(())
     }
 }
 

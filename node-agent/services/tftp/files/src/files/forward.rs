@@ -111,17 +111,15 @@ impl<G: Group> FilesOf<G> {
         let expected = ExpectedContent::size(declared);
         let kept = self.stage(&path, bytes, expected, mode(overwrite, None)).await?;
         let (content, size) = kept.stored;
-        self.commit_via_leader(NewFile { path, content, size }, overwrite, None)
+        self.commit_via_leader(NewFile { path, content, size }, overwrite)
             .await
     }
 
-    /// Has the leader commit a file, whose content the caller keeps pinned on this member. With a `source`, the put is
-    /// on its behalf.
-    pub(super) async fn commit_via_leader(
+    /// Has the leader commit a file, whose content the caller keeps pinned on this member.
+    async fn commit_via_leader(
         &self,
         NewFile { path, content, size }: NewFile,
         overwrite: bool,
-        source: Option<&str>,
     ) -> Result<FileVersion, Declined> {
         let file = ForwardedPut {
             path,
@@ -134,8 +132,8 @@ impl<G: Group> FilesOf<G> {
         loop {
             let role = *leadership.borrow_and_update();
             let committed = match role {
-                Leadership::Leader { .. } => self.commit_forwarded(&file, source).await,
-                Leadership::Follower { leader: Some(leader) } => self.commit_at(leader, &file, source).await,
+                Leadership::Leader { .. } => self.commit_forwarded(&file, None).await,
+                Leadership::Follower { leader: Some(leader) } => self.commit_at(leader, &file).await,
                 Leadership::Follower { leader: None } => Err(Declined::no_leader()),
             };
             match committed {
@@ -160,12 +158,7 @@ impl<G: Group> FilesOf<G> {
     }
 
     /// Requests that `leader` commit the file, and waits until this member has applied the entry.
-    async fn commit_at(
-        &self,
-        leader: NodeId,
-        file: &ForwardedPut,
-        source: Option<&str>,
-    ) -> Result<FileVersion, Declined> {
+    async fn commit_at(&self, leader: NodeId, file: &ForwardedPut) -> Result<FileVersion, Declined> {
         // Send the content first. That step is idempotent, so it can be retried safely if the leader fails.
         if let Err(reason) = self.request_hold(leader, file.content, file.size).await {
             tracing::debug!(
@@ -182,10 +175,7 @@ impl<G: Group> FilesOf<G> {
             let text = format!("it is unknown whether the file was stored ({reason}): upload it again");
             Declined::new(DeclineKind::Failed, text)
         };
-        let request = encode_request(&match source {
-            Some(source) => Request::CommitFrom(source.to_owned(), file.clone()),
-            None => Request::Commit(file.clone()),
-        });
+        let request = encode_request(&Request::Commit(file.clone()));
         let mut replies = self.ask(leader, request).await.map_err(outcome_unknown)?;
         loop {
             match next_response(&mut replies).await.map_err(outcome_unknown)? {

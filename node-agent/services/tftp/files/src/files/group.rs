@@ -29,10 +29,6 @@ pub trait Group: Clone + Send + Sync + 'static {
     fn config_stamp(&self) -> Option<(u64, u64)> {
         None
     }
-    /// The newest log format that all members are known to read; 0 if it is unknown.
-    fn format(&self) -> u32 {
-        0
-    }
     /// See [`Replica::unix_ms`].
     fn unix_ms(&self) -> u64 {
         0
@@ -82,9 +78,6 @@ impl Group for Replica<TftpState> {
     }
     fn config_stamp(&self) -> Option<(u64, u64)> {
         Self::config_stamp(self)
-    }
-    fn format(&self) -> u32 {
-        self.group_format()
     }
     fn unix_ms(&self) -> u64 {
         Self::unix_ms(self)

@@ -243,7 +243,7 @@ impl<G: Group> FilesOf<G> {
         known: Option<Cursor>,
     ) -> Result<(Head, Devices, Profiles), String> {
         // The group withholds protected profiles from a cache without rules, which does not mean that they are gone.
-        if !self.inner.group.is_current() || !self.supports_inventory() {
+        if !self.inner.group.is_current() {
             return Err("this edge cache is not ready".to_owned());
         }
         let request = self.marked(encode_request(&Request::Inventory(known)));

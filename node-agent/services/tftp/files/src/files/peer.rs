@@ -6,7 +6,7 @@
 //! response  one message with a postcard ContentResponse, followed
 //!           for Fetch by the data from `offset` on, in messages of any size;
 //!           for List by one message with a postcard Part for each bucket that differs
-//! Listed    | postcard ContentResponse | group UUID, 16 bytes; older members omit it, older caches ignore it |
+//! Listed    | postcard ContentResponse | group UUID, 16 bytes |
 //! ```
 //! While a peer processes a `Hold` or a `Commit`, it sends `Working` as a keepalive, so a timeout means that it is
 //! gone.
@@ -76,7 +76,7 @@ pub(super) enum Request {
     },
     /// Commit this file to the log. Only the leader accepts it.
     Commit(ForwardedPut),
-    /// Like `Commit`, on behalf of this file source.
+    /// Like `Commit`, on behalf of this file source. Only members of the previous release send it.
     CommitFrom(String, ForwardedPut),
     /// Remove this file on behalf of this file source. Only the leader accepts it.
     RemoveFrom(String, FilePath),
@@ -84,10 +84,9 @@ pub(super) enum Request {
     ChangeFrom(Change),
     /// Change what the group knows about this file source. Only the leader accepts it.
     Record(String, SourceChange),
-    /// Store these contents on disk. Members before log format 10 refuse it.
+    /// Store these contents on disk.
     Store(Vec<Bytes>),
-    /// Commit a booting machine's report. Only the leader accepts it. Members before log format 11 refuse this and the
-    /// following variants.
+    /// Commit a booting machine's report. Only the leader accepts it.
     Report(BootReport),
     /// Like `Report`, from an edge cache. Any member passes it to the leader.
     RelayReport(BootReport),

@@ -1,9 +1,9 @@
 //! Decides which files a member withholds from edge caches.
 //!
-//! A cache without access rules appends the byte [`WITHOUT_RULES`] to its `List` request. Older members ignore it.
+//! A cache without access rules appends the byte [`WITHOUT_RULES`] to its `List` request.
 //!
 //! The configuration reaches a cache apart from the data, and may arrive later. So a member appends the stamp of its
-//! configuration to the head of a file list or an inventory. Older caches ignore it.
+//! configuration to the head of a file list or an inventory.
 
 use std::fmt;
 
@@ -23,8 +23,6 @@ type Withholds = dyn Fn(&FilePath, bool) -> bool + Send + Sync;
 pub struct Sharing {
     /// Whether this process has access rules.
     pub has_rules: bool,
-    /// Whether they deny some request outright.
-    pub refuses: bool,
     /// Selects the files that edge caches do not get.
     pub withholds: Box<Withholds>,
 }
@@ -52,15 +50,7 @@ impl<G: Group> FilesOf<G> {
     /// Appends the configuration's stamp to the `head` of a response. Call it after reading the data, so that the stamp is
     /// not older.
     pub(super) fn stamped(&self, head: Vec<u8>) -> Vec<u8> {
-        // A cache of cdc92fe8 has no stamp for files' rules that only rewrite, and would wait for it forever.
-        let is_understood = self.supports(replication::Feature::BootSafeguards)
-            || self
-                .inner
-                .sharing
-                .borrow()
-                .as_ref()
-                .is_none_or(|sharing| sharing.refuses);
-        postcard::to_extend(&self.inner.group.config_stamp().filter(|_| is_understood), head)
+        postcard::to_extend(&self.inner.group.config_stamp(), head)
             .expect("serializing into a Vec cannot fail")
     }
 
@@ -84,8 +74,7 @@ impl<G: Group> FilesOf<G> {
     }
 }
 
-/// Whether the edge cache that sent this encoded request has its own access rules. Only caches without rules append a
-/// marker byte, so older caches are assumed to have rules.
+/// Whether the edge cache that sent this encoded request has its own access rules.
 pub(super) fn has_rules(request: &[u8]) -> bool {
     let decoded = postcard::take_from_bytes::<Request>(request.get(1..).unwrap_or_default());
     !matches!(decoded, Ok((_, [WITHOUT_RULES, ..])))

@@ -78,7 +78,7 @@ impl<G: Group> FilesOf<G> {
             .map(drop)
     }
 
-    /// Changes what the group knows about a source. Works on any member, and needs [`replication::Feature::Trash`].
+    /// Changes what the group knows about a source. Works on any member.
     pub async fn record(&self, source: &str, change: SourceChange) -> Result<(), Declined> {
         let (role, source) = (*self.inner.group.leadership().borrow(), source.to_owned());
         match role {

@@ -37,7 +37,6 @@ struct Net {
     leader: NodeId,
     index: Mutex<u64>,
     asked: Mutex<Vec<NodeId>>,
-    format: Mutex<u32>,
     lacks_rules: Mutex<bool>,
     config_stamp: Mutex<Option<(u64, u64)>>,
 }
@@ -78,7 +77,6 @@ impl Net {
             leader: 1,
             index: Mutex::new(0),
             asked: Mutex::default(),
-            format: Mutex::new(replication::LOG_FORMAT),
             lacks_rules: Mutex::default(),
             config_stamp: Mutex::default(),
         })
@@ -154,9 +152,6 @@ impl Group for TestGroup {
     }
     fn is_current(&self) -> bool {
         !*self.net.lacks_rules.lock()
-    }
-    fn format(&self) -> u32 {
-        self.local(State::format).max(*self.net.format.lock())
     }
     fn applied(&self) -> watch::Receiver<u64> {
         self.member().applied.subscribe()

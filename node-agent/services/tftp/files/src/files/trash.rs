@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use replication::{Feature, ProposeError};
+use replication::ProposeError;
 use tokio::time::sleep;
 
 use super::{FileLimits, FilesOf, Group, PutError};
@@ -22,21 +22,10 @@ const FETCHES_PER_EXPIRY: u32 = 120;
 const FETCH_MARGIN_BYTES: u64 = 64 << 20;
 
 impl<G: Group> FilesOf<G> {
-    /// Whether the group has the log format of `feature`.
-    pub fn supports(&self, feature: Feature) -> bool {
-        self.inner.group.format() >= feature.format()
-    }
-
-    /// Proposes a change of files. What it removes or overwrites goes to the trash, unless a member is too old for that.
+    /// Proposes a change of files. What it removes or overwrites goes to the trash.
     pub(super) async fn propose_by(&self, actor: Actor, command: Command) -> Result<Outcome, ProposeError> {
-        let command = match self.supports(Feature::Trash) {
-            true => Command::By {
-                actor,
-                command: Box::new(command),
-            },
-            false => command,
-        };
-        self.inner.group.propose(command).await
+        let command = Box::new(command);
+        self.inner.group.propose(Command::By { actor, command }).await
     }
 
     /// Makes these versions in the trash the current ones, in one step. Returns the IDs of those that were left out
@@ -99,7 +88,7 @@ impl<G: Group> FilesOf<G> {
     /// # Errors
     /// See [`ProposeError`].
     pub async fn purge(&self, ids: Vec<u64>) -> Result<(), ProposeError> {
-        if ids.is_empty() || !self.supports(Feature::Trash) {
+        if ids.is_empty() {
             return Ok(());
         }
         self.inner.group.propose(Command::Purge { ids }).await.map(drop)

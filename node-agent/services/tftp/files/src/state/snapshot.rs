@@ -20,7 +20,7 @@ const SNAPSHOT_VERSION_EXTENDED: u8 = 3;
 const SNAPSHOT_VERSION_INVENTORY: u8 = 4;
 /// The version byte of a snapshot that also has what Kubernetes resources own; since log format 12.
 const SNAPSHOT_VERSION_DECLARED: u8 = 5;
-/// The version byte of a snapshot that also has the inventory's safeguards; since [`replication::Feature::BootSafeguards`].
+/// The version byte of a snapshot that also has the inventory's safeguards; since log format 15.
 const SNAPSHOT_VERSION_SAFEGUARDS: u8 = 6;
 
 /// The body of a snapshot. The files' sources may follow it; the remaining state is derived from it.

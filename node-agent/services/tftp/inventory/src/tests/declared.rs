@@ -177,7 +177,7 @@ fn undated_installation_waits_at_first_sight_of_a_later_number_and_long_after_a_
         for (terms, installs) in [(Terms::default(), false), (dated, true)] {
             let mut group = group.clone();
             group
-                .apply(Change::declare(resource("web", installation), terms))
+                .apply(Change::DeclareOnTerms(resource("web", installation), terms))
                 .unwrap();
             assert_eq!(group.installs(&server()), installs, "{installation} {terms:?}");
         }

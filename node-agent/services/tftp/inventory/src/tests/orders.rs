@@ -218,7 +218,9 @@ fn profile_that_was_assigned_once_becomes_permanent_only_in_so_many_words() {
         };
         assert_eq!(group.import(always(), terms).is_ok(), is_every_boot);
         assert_eq!(
-            group.apply(Change::declare(declared.clone(), terms)).is_ok(),
+            group
+                .apply(Change::DeclareOnTerms(declared.clone(), terms))
+                .is_ok(),
             is_every_boot
         );
     }
@@ -344,7 +346,7 @@ impl Room {
                 target: version.target.clone(),
                 ..resource(&name, version.installation)
             };
-            self.group.apply(Change::declare(device, terms)).ok();
+            self.group.apply(Change::DeclareOnTerms(device, terms)).ok();
         }
     }
 
@@ -467,7 +469,7 @@ fn model_finds_a_disk_that_the_former_rules_erase() {
     assert!(run(true).unwrap_err().contains("without a valid order"));
 }
 
-/// Logs and snapshots of `Feature::BootSafeguards` hold these bytes.
+/// Logs and snapshots of format 15 hold these bytes.
 #[test]
 fn safeguards_keep_their_bytes() {
     let mut group = Group::former();
@@ -488,7 +490,7 @@ fn safeguards_keep_their_bytes() {
             7,
             false,
         ),
-        Change::declare(declared, every_boot),
+        Change::DeclareOnTerms(declared, every_boot),
         Change::MarkInstaller("p".parse().unwrap()),
         Change::Expire,
     ];

@@ -69,7 +69,6 @@ impl Naming {
         let naming = self.clone();
         files.share(Sharing {
             has_rules: self.has_access_rules(),
-            refuses: self.map_file.is_some() || !self.write_only.is_empty() || self.names.refuse(),
             // An edge cache with its own access rules enforces them itself. It also needs the tables that clients
             // may not read, to render its templates.
             withholds: Box::new(move |path, cache_has_rules| {

@@ -257,7 +257,6 @@ impl<G: Group> FilesOf<G> {
             match self.request(peer, &UploadRequest::List, &[]).await {
                 Ok((UploadResponse::Uploads(partials), _)) => return (peer, partials),
                 Err(PeerFailure::Unreachable) => sleep(RETRY_AFTER).await,
-                // The member runs an older version without partial uploads.
                 Ok(_) | Err(PeerFailure::Refused(_)) => return (peer, Vec::new()),
             }
         }

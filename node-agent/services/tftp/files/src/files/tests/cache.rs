@@ -130,38 +130,18 @@ async fn cache_with_another_configuration_removes_files_and_adds_none() {
 }
 
 #[tokio::test]
-async fn rules_that_only_rewrite_are_not_awaited_until_all_caches_are_upgraded() {
-    let (group, link, edge) = connected().await;
-    group.put("new", b"new").await.unwrap();
-    *group.net.config_stamp.lock() = Some((2, 2000));
-    *group.net.format.lock() = 12;
-    group.files[&1].share(Sharing {
-        has_rules: true,
-        refuses: false,
-        withholds: Box::new(|_, _| false),
-    });
-    let cache = Cache::new(edge.files[&1].clone(), link, alone(), all());
-    run_until(&cache, || edge.net.members[&1].has("new").is_some()).await;
-}
-
-#[tokio::test]
 async fn cache_gets_no_file_that_it_must_not_serve() {
     for (has_rules, expected) in [(true, &["open", "refused"][..]), (false, &["open"])] {
         let (group, link, edge) = connected().await;
         group.files[&1].share(Sharing {
             has_rules: true,
-            refuses: true,
             withholds: Box::new(|path, has_rules| match path.as_str() {
                 "refused" => !has_rules,
                 name => name == "write-only",
             }),
         });
         let withholds = Box::new(|_: &FilePath, _| false);
-        edge.files[&1].share(Sharing {
-            has_rules,
-            refuses: has_rules,
-            withholds,
-        });
+        edge.files[&1].share(Sharing { has_rules, withholds });
         // All files share one blob, so the cache commits them at once.
         for name in ["refused", "write-only", "open"] {
             group.put(name, b"same").await.unwrap();
@@ -190,7 +170,6 @@ async fn kept_comparison_of_the_list_ends_with_a_new_rule() {
     assert_eq!(files.differing(query()).len(), 1);
     files.share(Sharing {
         has_rules: true,
-        refuses: true,
         withholds: Box::new(|_, _| true),
     });
     assert_eq!(files.differing(query()), []);

@@ -47,15 +47,6 @@ async fn change_is_one_entry_whichever_member_stages_it() {
 }
 
 #[tokio::test]
-async fn with_an_older_member_new_files_come_first_and_removals_last() {
-    for id in [1, 2] {
-        let fixture = fixture(3).await;
-        *fixture.net.format.lock() = replication::Feature::AtomicSourceChanges.format() - 1;
-        assert_eq!(fixture.switch_release(id).await, ("menu@2 y@1".to_owned(), 3));
-    }
-}
-
-#[tokio::test]
 async fn limits_apply_to_all_staged_files_together() {
     let fixture = fixture(1).await;
     let (one, other) = (pattern(1_200_000), pattern(1_200_001));

@@ -51,17 +51,6 @@ async fn new_member_fetches_the_trash_and_supplies_an_undelete() {
 }
 
 #[tokio::test]
-async fn group_with_an_older_member_writes_no_entry_of_the_trash() {
-    let fixture = fixture(1).await;
-    *fixture.net.format.lock() = 6;
-    fixture.put("a", b"one").await.unwrap();
-    fixture.files[&1].remove(path("a")).await.unwrap();
-    fixture.files[&1].purge(vec![1]).await.unwrap();
-    assert_eq!(*fixture.net.index.lock(), 2);
-    assert_eq!(State::format(&*fixture.net.members[&1].state.lock()), 0);
-}
-
-#[tokio::test]
 async fn undelete_of_a_damaged_version_keeps_the_current_one() {
     let fixture = fixture(1).await;
     let old = fixture.put("a", b"old").await.unwrap().content.to_string();
