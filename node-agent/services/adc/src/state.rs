@@ -18,6 +18,7 @@ mod command;
 mod describe;
 mod effects;
 mod extension;
+mod legacy;
 mod notices;
 mod orders;
 mod persons;
@@ -610,10 +611,10 @@ impl State for AdcState {
     fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
         let unreadable = |reason: String| RestoreError { reason };
         let decoded = match bytes.split_first() {
-            Some((&SNAPSHOT_VERSION, body)) => postcard::take_from_bytes::<Snapshot>(body)
-                .map(|(snapshot, rest)| ((snapshot, BTreeSet::new(), None, BTreeMap::new()), rest)),
-            Some((&SNAPSHOT_VERSION_LISTED, body)) => postcard::take_from_bytes(body)
-                .map(|((snapshot, listed), rest)| ((snapshot, listed, None, BTreeMap::new()), rest)),
+            Some((version @ (&SNAPSHOT_VERSION | &SNAPSHOT_VERSION_LISTED), body)) => {
+                legacy::decode(*version, body)
+                    .map(|((snapshot, listed), rest)| ((snapshot, listed, None, BTreeMap::new()), rest))
+            }
             Some((&SNAPSHOT_VERSION_EXTENDED, body)) => {
                 postcard::take_from_bytes(body).map(|((snapshot, listed, extension), rest)| {
                     ((snapshot, listed, Some(extension), BTreeMap::new()), rest)

@@ -20,6 +20,7 @@ mod throttle;
 mod virtual_ips;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,8 +66,8 @@ pub(super) struct Parts {
     pub(super) workers: Vec<WorkerHandle>,
     pub(super) from_workers: mpsc::Receiver<Vec<ToHub>>,
     pub(super) live: watch::Receiver<Arc<LiveSettings>>,
-    pub(super) policy: watch::Receiver<Arc<crate::session::Policy>>,
-    pub(super) virtual_ips: watch::Receiver<Vec<std::net::IpAddr>>,
+    pub(super) policy: watch::Receiver<Arc<Policy>>,
+    pub(super) virtual_ips: watch::Receiver<Vec<IpAddr>>,
     pub(super) own_certificate: watch::Sender<Option<super::Tls>>,
     pub(super) vault: Option<Arc<Vault>>,
     pub(super) counters: Arc<Counters>,

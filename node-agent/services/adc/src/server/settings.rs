@@ -1,5 +1,6 @@
 //! The hub's options that may change while it runs.
 
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;

@@ -47,29 +47,6 @@ impl AdcState {
         nicks.map(String::as_str)
     }
 
-    /// Until the directory is extended, it cannot record that a change overrides an entry of the users file.
-    pub(super) fn check_change_lasts(&self, order: &Order, limits: &Limits) -> Result<(), OrderError> {
-        match order {
-            Order::PutAccount { nick, .. } | Order::RemoveAccount { nick } => {
-                self.check_not_filed(&folded(nick, limits))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks that the users file would not undo a change of the account of this folded nick.
-    ///
-    /// # Errors
-    /// When the account comes from the file, and the leader has yet to extend the directory.
-    pub fn check_not_filed(&self, folded: &str) -> Result<(), OrderError> {
-        if self.is_listed(folded) && !self.is_extended() {
-            return Err(OrderError::Invalid(
-                "the hub is converting the accounts from usersFile: try again",
-            ));
-        }
-        Ok(())
-    }
-
     /// Remembers the file's entry for an account that is about to change.
     fn override_entry(&mut self, key: &str) {
         if let (Some(extension), Some(account)) = (&mut self.extension, self.accounts.get(key))

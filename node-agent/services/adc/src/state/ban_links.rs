@@ -1,6 +1,7 @@
 //! Ties the bans of a person's client and address to the ban of the nick, so that they are lifted together.
 
-use super::{AdcState, Ban, BanTarget, Limits, Order, folded};
+use super::legacy::split_mark;
+use super::{AdcState, BanTarget, Limits, Order, folded};
 
 impl Order {
     /// Makes the bans among the result of [`AdcState::orders_for`] record their nick.
@@ -50,14 +51,7 @@ impl AdcState {
         if self.ban_links.contains_key(&id) || matches!(ban.target, BanTarget::Nick(_)) {
             return Some(nick);
         }
-        // A ban from before log format 8 has only its reason, which an operator may have typed like that.
-        let (reason, _) = split_mark(&ban.reason)?;
-        let of_nick = BanTarget::Nick(nick.clone());
-        let is_origin = |other: &Ban| other.target == of_nick && other.by == ban.by && other.reason == reason;
-        self.bans
-            .range(..id)
-            .any(|(_, other)| is_origin(other))
-            .then_some(nick)
+        self.follows_ban_of(id, &nick).then_some(nick)
     }
 
     fn claimed_nick(&self, id: u64, limits: &Limits) -> Option<String> {
@@ -73,8 +67,4 @@ impl AdcState {
 /// The end of a ban's reason that tells operators whose client or address it is.
 pub(super) fn mark(nick: &str) -> String {
     format!(" (as {nick})")
-}
-
-fn split_mark(reason: &str) -> Option<(&str, &str)> {
-    reason.strip_suffix(')')?.rsplit_once(" (as ")
 }

@@ -539,24 +539,7 @@ impl AdcState {
         Ok(what)
     }
 
-    fn mute_nick(
-        &mut self,
-        at: LogTime,
-        by: &str,
-        class: Class,
-        nick: &str,
-        for_ms: Option<u64>,
-        limits: &Limits,
-    ) -> Ordered {
-        let sid = self.below(class, nick, limits)?;
-        let Some(user) = self.users.get(&sid) else {
-            return Err(OrderError::NoSuchUser(nick.to_owned()));
-        };
-        self.put_mute(at, by, user.folded_nick.clone(), for_ms)?;
-        Ok(format!("muted {nick}"))
-    }
-
-    fn put_mute(
+    pub(super) fn put_mute(
         &mut self,
         at: LogTime,
         by: &str,

@@ -2,7 +2,7 @@
 //!
 //! A nick is easy to change. Banning or muting a user's nick therefore also covers its CID, and its IP address if no
 //! other user shares that. The user may have left, as long as the login history knows it. Each is a separate ban in the
-//! log, so that members of every version can apply it. `ban_links.rs` ties them together.
+//! log. `ban_links.rs` ties them together.
 
 use std::net::{IpAddr, Ipv6Addr};
 

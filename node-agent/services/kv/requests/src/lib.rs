@@ -29,6 +29,7 @@ pub mod events;
 mod handles;
 pub mod history;
 pub mod leases;
+mod legacy;
 mod limits;
 pub mod locks;
 pub mod metrics;

@@ -67,11 +67,8 @@ impl KvState {
             } => self.apply_swap(at, key, &old, new, lifetime),
             Change::Transact(transaction) => self.apply_native_txn(at, transaction),
             Change::Txn(txn) => self.apply_etcd_txn(at, *txn),
-            Change::Grant { ttl_ms } => match self.leases.grant(owner, ttl_ms, at.unix_ms) {
-                Some(lease) => Outcome::Leased { lease, ttl_ms },
-                None => Outcome::Full,
-            },
-            Change::GrantAs { lease, ttl_ms } => self.grant_as(at, owner, lease, ttl_ms),
+            Change::Grant { ttl_ms } => self.grant_log_timed(at, owner, None, ttl_ms),
+            Change::GrantAs { lease, ttl_ms } => self.grant_log_timed(at, owner, Some(lease), ttl_ms),
             Change::KeepAlive { lease } => match self.leases.keep_alive(lease, at) {
                 Some(ttl_ms) => Outcome::Leased { lease, ttl_ms },
                 None => Outcome::NoLease,
@@ -129,14 +126,6 @@ impl KvState {
         }
         self.note_change(|| StateChange::Other(format!("removed the journal {journal}")));
         self.done()
-    }
-
-    fn grant_as(&mut self, at: LogTime, owner: Owner, lease: u64, ttl_ms: u64) -> Outcome {
-        match self.leases.grant_as(lease, owner, ttl_ms, at.unix_ms) {
-            Some(true) => Outcome::Leased { lease, ttl_ms },
-            Some(false) => Outcome::Declined(Declined::LeaseExists),
-            None => Outcome::Full,
-        }
     }
 
     /// [`Outcome::Done`] at the current revision.

@@ -4,7 +4,7 @@ use replication::EntrySummary;
 
 use crate::alarms::ALARMS_MAX;
 use crate::journal::JOURNALS_MAX;
-use crate::leases::LEASES_MAX;
+use crate::legacy::LEASES_MAX;
 use crate::logs::SERVERS_MAX;
 use crate::{Change, Command};
 

@@ -4,7 +4,8 @@
 //! other command, the leader proposes `Change::Expire`.
 //!
 //! A *leader-timed* lease, which log format 5 adds, has no expiry time here. The leader keeps that time in memory, so a
-//! renewal needs no log entry, and proposes `Change::ExpireLeases` when it has passed. Older leases are *log-timed*.
+//! renewal needs no log entry, and proposes `Change::ExpireLeases` when it has passed. Older leases are *log-timed*: see
+//! `legacy.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::keyspace::Tree;
 use crate::{Declined, Key, KvState, Outcome, Owner};
-
-/// The number of leases at which no further log-timed one is granted.
-pub(crate) const LEASES_MAX: usize = 65_536;
 
 /// All leases, and all keys that expire.
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
@@ -149,7 +147,7 @@ impl Leases {
         self.started.insert((index, id));
     }
 
-    fn next_id(&mut self) -> u64 {
+    pub(crate) fn next_id(&mut self) -> u64 {
         self.last += 1;
         // Skip IDs that clients have chosen.
         while self.has(self.last) {
@@ -199,7 +197,7 @@ impl Leases {
         self.owners = owners;
     }
 
-    fn has(&self, id: u64) -> bool {
+    pub(crate) fn has(&self, id: u64) -> bool {
         self.open.contains_key(&id)
     }
 
@@ -234,30 +232,7 @@ impl Leases {
         Some((lease.ttl_ms, lease.ends_ms, lease.keys.iter()))
     }
 
-    /// Grants a lease and returns its ID; `None` if [`LEASES_MAX`] is reached.
-    pub(crate) fn grant(&mut self, owner: Owner, ttl_ms: u64, now_ms: u64) -> Option<u64> {
-        if self.open.len() >= LEASES_MAX {
-            return None;
-        }
-        let id = self.next_id();
-        self.insert(id, owner, ttl_ms, now_ms);
-        Some(id)
-    }
-
-    /// Grants a lease with the given ID. Returns `Some(false)` if the ID is in use, and `None` if [`LEASES_MAX`] is
-    /// reached.
-    pub(crate) fn grant_as(&mut self, id: u64, owner: Owner, ttl_ms: u64, now_ms: u64) -> Option<bool> {
-        if self.has(id) {
-            return Some(false);
-        }
-        if self.open.len() >= LEASES_MAX {
-            return None;
-        }
-        self.insert(id, owner, ttl_ms, now_ms);
-        Some(true)
-    }
-
-    fn insert(&mut self, id: u64, owner: Owner, ttl_ms: u64, now_ms: u64) {
+    pub(crate) fn insert(&mut self, id: u64, owner: Owner, ttl_ms: u64, now_ms: u64) {
         let lease = Lease {
             ttl_ms,
             ends_ms: now_ms.saturating_add(ttl_ms),
@@ -393,13 +368,6 @@ impl KvState {
         self.leases.ids().collect()
     }
 
-    /// The IDs of the log-timed leases.
-    pub fn log_timed_leases(&self) -> impl Iterator<Item = u64> {
-        self.leases
-            .ids()
-            .filter(|id| !self.leases.leader_timed.contains_key(id))
-    }
-
     /// Number of leader-timed leases.
     #[must_use]
     pub fn leader_timed_leases(&self) -> usize {
@@ -429,12 +397,6 @@ impl KvState {
     #[must_use]
     pub fn is_past_own_ttl(&self, key: &[u8], now_ms: u64) -> bool {
         matches!(self.leases.keys.get(key), Some(KeyExpiry::At(ends_ms)) if *ends_ms <= now_ms)
-    }
-
-    /// When the next log-timed lease expires, in milliseconds since the Unix epoch.
-    #[must_use]
-    pub fn first_lease_end(&self) -> Option<u64> {
-        self.leases.first_end()
     }
 
     /// A lease's TTL in milliseconds, its expiry in milliseconds since the Unix epoch, and its keys. The expiry of a

@@ -15,6 +15,7 @@
 //! - `offline`, `mirror`: queued offline writes, and an edge cache's copy of its upstream group
 //! - `journal`, `logs`: append-only journals, and exactly-once extraction of log lines
 //! - `snapshot`: the snapshot format
+//! - `legacy`: what only logs from before format 5 need
 //! - `recoverable`: what point-in-time recovery needs
 
 mod alarms;
@@ -30,6 +31,7 @@ mod key;
 mod keyspace;
 mod large_reads;
 mod leases;
+mod legacy;
 mod logs;
 mod mirror;
 mod native;
@@ -68,6 +70,7 @@ use large_reads::LargeReads;
 pub use large_reads::{OutcomeSink, RequestId};
 use leases::Leases;
 pub use leases::{LeaseStart, NewLease};
+pub use legacy::FORMAT_5;
 use logs::Logs;
 pub use logs::lines;
 pub use mirror::{Copied, Extent, Merged, Mirrored, Walk};
@@ -82,8 +85,6 @@ pub use span::{End, Span};
 pub use view::View;
 pub use write::WriteCounts;
 
-/// The log format that adds users and roles, leader-timed leases, and the record of evicted deletions.
-pub const FORMAT_5: u32 = 5;
 /// The log format that adds alarms.
 const ALARMS_FORMAT: u32 = 12;
 /// 2025-01-01 in microseconds since the Unix epoch: when the revisions of restored groups start to count.
@@ -135,21 +136,6 @@ impl KvState {
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
-    }
-
-    /// Whether the state has applied an entry of [`FORMAT_5`], so that only members which read that format can hold it.
-    #[must_use]
-    pub fn is_upgraded(&self) -> bool {
-        self.history.deletions().is_some()
-    }
-
-    /// Starts what every member must do alike under [`FORMAT_5`]. Each entry of that format calls it, or follows one that
-    /// did.
-    pub(crate) fn upgrade(&mut self) {
-        if !self.is_upgraded() {
-            self.history
-                .set_deletions(history::Deletions::new(self.history.dropped_to() + 1));
-        }
     }
 }
 
@@ -236,7 +222,7 @@ impl State for KvState {
     fn count_from(&mut self, number: u64) {
         self.revision = restored_revision(self.revision, number);
         if self.revision < number {
-            // Older versions would not see from this revision that the group is restored, and number journals differently.
+            // Before log format 5, the revision of a restored group counted microseconds.
             self.upgrade();
         }
         // Drop the history, so that a watcher that resumes from a revision of the group before the restore gets a

@@ -586,9 +586,9 @@ fn copy_files(from: &Path, to: &Path) {
 /// The files with which a group authenticates its clients.
 #[derive(Default)]
 pub(crate) struct AccessFiles {
-    pub(crate) tokens: Option<std::path::PathBuf>,
-    pub(crate) tls: Option<(std::path::PathBuf, std::path::PathBuf)>,
-    pub(crate) client_ca: Option<std::path::PathBuf>,
+    pub(crate) tokens: Option<PathBuf>,
+    pub(crate) tls: Option<(PathBuf, PathBuf)>,
+    pub(crate) client_ca: Option<PathBuf>,
 }
 
 impl Group {

@@ -229,6 +229,7 @@ fn profile_file(state: &TftpState, path: &str, boot: Option<Boot>) -> Option<Rou
 }
 
 fn confirmation(identity: Option<&Identity>, ticket: &str) -> Option<Confirmation> {
+    // A machine may have loaded its script just before that became a record.
     if let Some(device) = Device::from_file_name(ticket) {
         return Some(Confirmation::Script(device));
     }

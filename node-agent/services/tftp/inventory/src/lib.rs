@@ -9,13 +9,14 @@
 //! - An assignment from before a restore waits for an administrator, because the lost log may have used it.
 //!
 //! `machine.rs` has the rules for a boot, `edit.rs` those for an administrator's changes, and `declared.rs` those for
-//! Kubernetes resources. `order.rs` keeps an old sheet or manifest from installing.
+//! Kubernetes resources. `order.rs` keeps an old sheet or manifest from installing. `legacy.rs` has the
+//! rules that only stored logs need.
 
 mod change;
 mod declared;
 mod device;
 mod edit;
-mod former;
+mod legacy;
 mod machine;
 mod order;
 mod placeholder;
@@ -204,9 +205,9 @@ impl Inventory {
             }
             Change::RemoveProfile(name) => applied.obsolete = self.remove_profile(at.index, &name, files)?,
             Change::Observe(identity) if self.has_safeguards() => self.observe(at.index, &identity),
-            Change::Observe(identity) => self.former_observe(at.index, &identity),
+            Change::Observe(identity) => self.legacy_observe(at.index, &identity),
             Change::Confirm(ticket) if self.has_safeguards() => self.confirm(at, &ticket, files)?,
-            Change::Confirm(ticket) => self.former_confirm(at, &ticket, files)?,
+            Change::Confirm(ticket) => self.legacy_confirm(at, &ticket, files)?,
             Change::Adopt => {
                 self.adopt(at.index);
             }
@@ -283,44 +284,6 @@ impl Inventory {
         self.declarations.profiles.remove(name);
         (self.changed, self.removed) = (index, index);
         Ok(obsolete)
-    }
-
-    /// Returns whether the script has become needless. One for which there is no room stays in force.
-    fn migrate(&mut self, index: u64, script: &Migrated) -> bool {
-        match script.meaning.clone() {
-            Meaning::Assignment(..) if self.bytes >= BYTES_MAX => return false,
-            Meaning::Assignment(device, target) => {
-                if let Some(profile) = target.once() {
-                    self.mark_installer(profile.clone());
-                }
-                let name = self.holder(&device).map(|(name, _)| name.clone());
-                let name = name.unwrap_or_else(|| DeviceName::Identifier(device.clone()));
-                let mut record = self.take(&name).unwrap_or_default();
-                record.add(device.clone(), Origin::Declared);
-                // The script's version is its generation, so a script from before a restore waits too.
-                if record
-                    .assignment
-                    .as_ref()
-                    .is_none_or(|own| own.last_event() < script.version)
-                {
-                    record.assignment = Some(Assignment {
-                        target,
-                        generation: script.version,
-                        request: None,
-                        started: None,
-                        only: [device].into(),
-                        needs_resume: false,
-                    });
-                }
-                record.changed = index;
-                self.insert(name, record);
-            }
-            Meaning::Profile(..) if self.profiles.len() >= PROFILES_MAX => return false,
-            Meaning::Profile(name, profile) => drop(self.profiles.insert(name, (profile, index))),
-            Meaning::Constant => {}
-        }
-        self.changed = index;
-        true
     }
 
     fn mirror(

@@ -1,4 +1,4 @@
-//! What the inventory holds since [`Change::Adopt`](crate::Change::Adopt). Older edge caches need none of it. Pure.
+//! What the inventory holds since [`Change::Adopt`](crate::Change::Adopt). Edge caches need none of it. Pure.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

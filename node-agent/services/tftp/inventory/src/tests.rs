@@ -112,7 +112,7 @@ impl Group {
     fn choice(&self, identity: &Identity) -> Choice {
         match self.inventory.has_safeguards() {
             true => self.inventory.choice(identity, &self.files),
-            false => self.inventory.former_choice(identity, &self.files),
+            false => self.inventory.legacy_choice(identity, &self.files),
         }
     }
 

@@ -28,8 +28,8 @@ use crate::template::TemplateRequest;
 use faults::Faults;
 use inputs::Inputs;
 use pool::TemplatePool;
+use render::Job;
 pub use render::render_templates;
-use render::{Job, Role};
 pub use review::TRIAL_TIME_MAX;
 
 /// Why a template gives a client no file. The messages are meant for the template's author.

@@ -350,9 +350,7 @@ impl Authenticator {
             match writable.entry(*owner).or_insert_with(of_owner) {
                 None => {}
                 Some(_) if *owner == Grant::of_member().owner() => {}
-                // Older versions record no owner. They have already acknowledged these writes, most likely to a
-                // valid token.
-                Some(_) if *owner == Owner::NONE => unchecked += 1,
+                Some(_) if crate::legacy::is_unowned(*owner) => unchecked += 1,
                 Some(prefixes) if prefixes.iter().any(|prefix| write.key.starts_with(&**prefix)) => {}
                 Some(_)
                     if users.get(owner).is_some_and(|name| {
@@ -373,13 +371,7 @@ impl Authenticator {
                      the current access rules"
             );
         }
-        if unchecked > 0 {
-            warn!(
-                sender,
-                writes = unchecked,
-                "merging offline writes without an access check: an older version queued them without their tokens"
-            );
-        }
+        crate::legacy::report_unowned(sender, unchecked);
     }
 
     /// Subscribes to changes of the tokens. The receiver starts as changed, because the tokens may have changed since

@@ -11,8 +11,9 @@ use kv_store::{Change, Command, KvState, Request};
 use replication::{Leadership, Replica};
 
 use crate::consensus::batcher::Batcher;
-use crate::consensus::leader::{LeaderClient, NoOutcome};
+use crate::consensus::leader::LeaderClient;
 use crate::leases::timers::LeaseTimers;
+use crate::legacy;
 
 /// How often the leader checks for expired keys and leases. A key that is written between two checks cannot become due
 /// before the next check, because the shortest TTL is one second.
@@ -24,12 +25,6 @@ const TIMER_WAIT_MIN: Duration = Duration::from_millis(10);
 /// How far the timestamps of log entries may advance between two expiry checks. If a check comes later than that, the
 /// leader was paused or had no quorum, and it renews all log-timed leases first.
 const LOOK_AHEAD_MS: u64 = 2000;
-/// Number of leases renewed by one log entry.
-const RENEWED_AT_ONCE: usize = 1024;
-/// Maximum number of log entries that a new leader spends on renewing leases after an outage. The leader replays the
-/// outage in steps, and renews all leases each time the shortest one would expire. If the entries run out first, leases
-/// that are shorter than the rest of the outage expire.
-const RENEWALS_MAX: usize = 1000;
 
 /// Expires leases and keys while this member is the leader.
 pub(crate) struct Expiry {
@@ -144,7 +139,9 @@ impl Expiry {
         self.leader
             .let_time_pass_until(limit.min(replica.unix_ms() + LOOK_AHEAD_MS));
         self.await_quorum().await;
-        if replica.unix_ms() > self.leader.time_may_pass_until() && self.renew_leases().await.is_err() {
+        if replica.unix_ms() > self.leader.time_may_pass_until()
+            && legacy::renew_leases(&self.leader).await.is_err()
+        {
             return tokio::time::sleep(CHECK_EVERY).await;
         }
         let (now, due) = (replica.unix_ms(), replica.local(KvState::first_due));
@@ -168,35 +165,10 @@ impl Expiry {
             Some(left) => tokio::time::sleep(Duration::from_millis(left).min(CHECK_EVERY)).await,
         }
     }
-
-    /// Renews every lease for its full TTL, repeatedly, until the timestamps of the log entries have caught up with the
-    /// wall clock. The timestamps advance in steps, so that no lease expires in between.
-    async fn renew_leases(&self) -> Result<(), NoOutcome> {
-        let replica = &self.replica;
-        let mut entries = 0;
-        while let Some(first_end) = replica.local(KvState::first_lease_end) {
-            let now = replica.unix_ms();
-            let until = match entries < RENEWALS_MAX {
-                true => now.min(first_end.saturating_sub(1)),
-                false => now,
-            };
-            self.leader.let_time_pass_until(until);
-            let leases: Vec<u64> = replica.local(|state| state.log_timed_leases().collect());
-            for some in leases.chunks(RENEWED_AT_ONCE) {
-                let renewals = some.iter().map(|lease| Change::KeepAlive { lease: *lease });
-                self.leader.order_here(internal(renewals)).await?;
-                entries += 1;
-            }
-            if until == now {
-                break;
-            }
-        }
-        Ok(())
-    }
 }
 
 /// A command with changes of the leader itself. They have no request IDs.
-fn internal(changes: impl IntoIterator<Item = Change>) -> Command {
+pub(crate) fn internal(changes: impl IntoIterator<Item = Change>) -> Command {
     let requests = changes.into_iter().map(|change| Request {
         session: 0,
         seq: 0,

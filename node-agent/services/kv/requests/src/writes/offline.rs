@@ -139,7 +139,7 @@ impl OfflineWrites {
             key: write.key.clone(),
             value: write.value,
             request: in_doubt.as_ref().map_or((0, 0), WriteIdentity::ids),
-            // The owner's rights are checked again before the merge. Only older versions record no owner.
+            // The owner's rights are checked again before the merge. A write without an owner would skip that check.
             owner: match requester.owner() {
                 Owner::NONE => Owner::anonymous(),
                 owner => owner,

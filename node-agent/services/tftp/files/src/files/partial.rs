@@ -126,7 +126,7 @@ pub struct PartialUpload {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PeerCopy {
     Has(Extent),
-    /// The voter rejects copies because its disk is full or its version is too old. The upload continues without it.
+    /// The voter rejects copies, for example because its disk is full. The upload continues without it.
     Refuses,
 }
 

@@ -1,14 +1,14 @@
 //! How [`Change::Observe`](crate::Change::Observe) and [`Change::Confirm`](crate::Change::Confirm) apply in a log that
-//! has no [`Change::Adopt`](crate::Change::Adopt) yet. Pure.
+//! has no [`Change::Adopt`](crate::Change::Adopt) yet, and how the scripts of earlier releases become records. Pure.
 //!
-//! These rules merged records by their identifiers. Stored logs depend on them, so they never change. `machine.rs` has
+//! The old rules merged records by their identifiers. Stored logs depend on them, so they never change. `machine.rs` has
 //! the rules in force.
 
 use crate::machine::Entry;
 use crate::record::supersedes;
 use crate::{
-    Assignment, At, Choice, Confirmation, Device, DeviceName, DeviceRecord, IDENTIFIERS_MAX, Identity,
-    Inventory, Origin, Refusal, Started, StoredFiles,
+    Assignment, At, BYTES_MAX, Choice, Confirmation, Device, DeviceName, DeviceRecord, IDENTIFIERS_MAX,
+    Identity, Inventory, Meaning, Migrated, Origin, PROFILES_MAX, Refusal, Started, StoredFiles,
 };
 
 /// The records that a machine's identifiers lead to.
@@ -69,7 +69,7 @@ impl<'a> Machine<'a> {
 }
 
 impl Inventory {
-    pub(crate) fn former_choice(&self, identity: &Identity, files: &dyn StoredFiles) -> Choice {
+    pub(crate) fn legacy_choice(&self, identity: &Identity, files: &dyn StoredFiles) -> Choice {
         if let Some(device) = self.script_of(identity, files) {
             return Choice::Script(device);
         }
@@ -99,8 +99,8 @@ impl Inventory {
         })
     }
 
-    pub(crate) fn former_observe(&mut self, index: u64, identity: &Identity) {
-        let Some((former, name, mut record)) = self.former_learned(identity) else {
+    pub(crate) fn legacy_observe(&mut self, index: u64, identity: &Identity) {
+        let Some((former, name, mut record)) = self.legacy_learned(identity) else {
             return;
         };
         for former in former {
@@ -118,13 +118,13 @@ impl Inventory {
         self.insert(name, record);
     }
 
-    pub(crate) fn former_confirm(
+    pub(crate) fn legacy_confirm(
         &mut self,
         at: At,
         confirmation: &Confirmation,
         files: &dyn StoredFiles,
     ) -> Result<(), Refusal> {
-        let (machine, nonce) = self.former_confirmed(confirmation, files).ok_or(Refusal::Void)?;
+        let (machine, nonce) = self.legacy_confirmed(confirmation, files).ok_or(Refusal::Void)?;
         let (name, record) = machine.deciding().ok_or(Refusal::Void)?;
         if !record.assignment.as_ref().is_some_and(Assignment::is_pending) {
             return Ok(());
@@ -144,13 +144,13 @@ impl Inventory {
             }
         });
         if let Confirmation::Ticket { identity, .. } = confirmation {
-            self.former_observe(at.index, identity);
+            self.legacy_observe(at.index, identity);
         }
         Ok(())
     }
 
     /// The machine and the ticket's random number, if its assignment is pending or this very boot has used it.
-    fn former_confirmed(
+    fn legacy_confirmed(
         &self,
         confirmation: &Confirmation,
         files: &dyn StoredFiles,
@@ -184,7 +184,7 @@ impl Inventory {
             Some(started) => started.nonce == nonce && generation > self.restored_at,
             None => match confirmation {
                 Confirmation::Ticket { identity, .. } => {
-                    matches!(self.former_choice(identity, files), Choice::Once(..))
+                    matches!(self.legacy_choice(identity, files), Choice::Once(..))
                 }
                 Confirmation::Script(_) => {
                     matches!(self.choose(record, machine.last_start()), Choice::Once(..))
@@ -267,11 +267,51 @@ impl Inventory {
     }
 
     /// The names of the machine's records, and the one record that replaces them, if that is a change.
-    fn former_learned(&self, identity: &Identity) -> Option<(Vec<DeviceName>, DeviceName, DeviceRecord)> {
+    fn legacy_learned(&self, identity: &Identity) -> Option<(Vec<DeviceName>, DeviceName, DeviceRecord)> {
         let machine = self.machine(identity);
         let (name, record) = self.joined(identity, &machine)?;
         let is_new = machine.records.len() > 1 || machine.records[0].1 != &record;
         let former = machine.records.iter().map(|(name, _)| (*name).clone());
         (is_new && record.identifiers.len() <= IDENTIFIERS_MAX).then(|| (former.collect(), name, record))
+    }
+}
+
+impl Inventory {
+    /// Returns whether the script has become needless. One for which there is no room stays in force.
+    pub(crate) fn migrate(&mut self, index: u64, script: &Migrated) -> bool {
+        match script.meaning.clone() {
+            Meaning::Assignment(..) if self.bytes >= BYTES_MAX => return false,
+            Meaning::Assignment(device, target) => {
+                if let Some(profile) = target.once() {
+                    self.mark_installer(profile.clone());
+                }
+                let name = self.holder(&device).map(|(name, _)| name.clone());
+                let name = name.unwrap_or_else(|| DeviceName::Identifier(device.clone()));
+                let mut record = self.take(&name).unwrap_or_default();
+                record.add(device.clone(), Origin::Declared);
+                // The script's version is its generation, so a script from before a restore waits too.
+                if record
+                    .assignment
+                    .as_ref()
+                    .is_none_or(|own| own.last_event() < script.version)
+                {
+                    record.assignment = Some(Assignment {
+                        target,
+                        generation: script.version,
+                        request: None,
+                        started: None,
+                        only: [device].into(),
+                        needs_resume: false,
+                    });
+                }
+                record.changed = index;
+                self.insert(name, record);
+            }
+            Meaning::Profile(..) if self.profiles.len() >= PROFILES_MAX => return false,
+            Meaning::Profile(name, profile) => drop(self.profiles.insert(name, (profile, index))),
+            Meaning::Constant => {}
+        }
+        self.changed = index;
+        true
     }
 }
