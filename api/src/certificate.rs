@@ -13,7 +13,7 @@ impl Validity {
     /// Parses the validity of a DER-encoded X.509 certificate (RFC 5280 §4.1); `None` if it is malformed.
     #[must_use]
     pub fn of(certificate: &[u8]) -> Option<Self> {
-        parse::x509::validity(certificate).map(|period| Self {
+        base::parse::x509::validity(certificate).map(|period| Self {
             from: period.start,
             until: period.end,
         })

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
-use address::{Addresses, Reports};
 use anyhow::{Context as _, ensure};
 use e2e::clock::now;
+use net::address::{Addresses, Reports};
 use tokio::sync::{oneshot, watch};
 
 /// Environment variable that makes a copy of this test binary act as a member. It holds the member's virtual IPs, such
@@ -187,7 +187,7 @@ fn member() -> anyhow::Result<()> {
     };
     if let Some(user) = std::env::var_os(USER) {
         let user = user.into_string().ok().context("a user's id is text")?;
-        address::drop_root(user.parse()?)?;
+        net::address::drop_root(user.parse()?)?;
         println!("runs as {}", rustix::process::getuid().as_raw());
     }
     tracing_subscriber::fmt()
@@ -202,7 +202,7 @@ fn member() -> anyhow::Result<()> {
     let networks: Result<Vec<_>, _> = addresses.split(' ').map(str::parse).collect();
     let addresses = Addresses::try_new(networks?, interface)?;
     let addresses = addresses.with_own_hardware(std::env::var_os(VIRTUAL_MAC).is_some());
-    match address::check(&addresses) {
+    match net::address::check(&addresses) {
         Ok(()) => println!("checked: all is well"),
         Err(obstacle) => println!("checked: {obstacle}"),
     }
@@ -238,7 +238,8 @@ fn member() -> anyhow::Result<()> {
             }
             lease.load(Ordering::SeqCst)
         };
-        let follows = address::follow_reporting(addresses, led, may_hold, Reports { held, alarm }, until);
+        let follows =
+            net::address::follow_reporting(addresses, led, may_hold, Reports { held, alarm }, until);
         tokio::join!(follows, print("holds", holds), print("alarm", alarms));
     });
     Ok(())

@@ -11,10 +11,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use anyhow::Context;
-use health::Lacks;
-use health::discovery::Discovery;
-use member_config::LiveConfig;
-use member_config::machine::{Cache, Machine};
+use member::config::LiveConfig;
+use member::config::machine::{Cache, Machine};
+use member::health::Lacks;
+use member::health::discovery::Discovery;
 use prometheus::Registry;
 use replication::{Node, Seeds};
 use tokio::task::JoinSet;
@@ -37,7 +37,7 @@ pub(crate) async fn start(
     }
     if let Some(cache) = Cache::of(config)? {
         let line = cache.line(node, "").await?;
-        if let Err(error) = member_config::machine::known_hosts::write_own(&config.data_dir, &cache.own) {
+        if let Err(error) = member::config::machine::known_hosts::write_own(&config.data_dir, &cache.own) {
             tracing::warn!(%error, "cannot record this machine's address, so its next start needs a route to the seeds");
         }
         tasks.spawn(describe::follow_seeds(cache, line, config.clone()));

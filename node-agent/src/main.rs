@@ -42,7 +42,7 @@ enum Command {
     /// Run one member, on a dedicated machine with seed addresses, or from a configuration file as in a pod.
     Run(run::Args),
     #[command(flatten)]
-    Local(local::Command),
+    Local(cli::local::Command),
     #[command(flatten)]
     Client(cli::Command),
     /// Internal: run as the template-rendering worker process of a TFTP member.
@@ -129,7 +129,7 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Local(command) => command.run().await,
         Command::Client(command) => command.run(services::check).await,
         #[cfg(feature = "tftp")]
-        Command::RenderTemplates => Ok(tftp::render_templates().map(|()| ExitCode::SUCCESS)?),
+        Command::RenderTemplates => Ok(tftp_server::rules::render_templates().map(|()| ExitCode::SUCCESS)?),
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use base::blocking;
+use member::telemetry::resident_bytes;
 use replication::Node;
-use telemetry::resident_bytes;
 
 /// Interval at which an active member returns freed memory.
 const PACE: Duration = Duration::from_secs(15);

@@ -21,17 +21,17 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_server::{Admin, Archived, Phase};
 use anyhow::{Context, bail};
 use keys::{CredentialFiles, Keys};
-use kubernetes_client::Route;
 use listenfd::ListenFd;
-use member_config::machine::{self, Cache, Machine};
-use member_config::{LiveConfig, Part, Setup};
+use member::admin::{Admin, Archived, Phase};
+use member::config::machine::{self, Cache, Machine};
+use member::config::{LiveConfig, Part, Setup};
+use member::kubernetes::Route;
+use member::telemetry::Metrics;
 use operator_api::config::Deployment;
 use operator_api::{MemberConfig, ServiceKind};
 use replication::{Candidacy, Node, ServeError, Shutdown};
-use telemetry::Metrics;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};
@@ -72,13 +72,13 @@ impl Args {
         let written = self
             .config
             .as_deref()
-            .map(member_config::file::fields)
+            .map(member::config::file::fields)
             .transpose()?
             .into();
         // The operator holds such a change itself. Its edge caches have no seeds.
         let is_own = own.deployment() == Deployment::Machine && (machine.is_some() || own.cache.is_none());
         if is_own && machine.map(Machine::candidacy) != Some(Candidacy::Witness) {
-            member_config::protections::keep(own, &written)?;
+            member::config::protections::keep(own, &written)?;
         }
         Ok(written)
     }
@@ -113,7 +113,7 @@ impl Args {
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (config, machine) = args.read()?;
     addresses::leave_root(&config)?;
-    telemetry::start_logging(config.log_format, &config.log_level)?;
+    member::telemetry::start_logging(config.log_format, &config.log_level)?;
     match Member::start(args, &config, machine).await {
         Ok(member) => Ok(member.live(&config).await),
         Err(error) if error.is::<Replaced>() => Ok(restart(&config, &error.root_cause().to_string())),
@@ -167,7 +167,7 @@ impl Member {
         restore::explain(config);
         let sockets = ListenFd::from_env();
         let setup = args.setup(config, machine.as_ref(), &sockets)?;
-        let listener = admin_server::server::bind(config.admin.listen).await?;
+        let listener = member::admin::server::bind(config.admin.listen).await?;
         let kind = config.service.kind();
         let metrics = Arc::new(Metrics::new(kind, &config.name, env!("BUILD_COMMIT"))?);
         let (stop_service, stop_admin, route) = (Shutdown::new(), Shutdown::new(), Route::new(config));
@@ -215,9 +215,9 @@ impl Member {
             node: started.node,
             config: started.config.clone(),
             service: JoinSet::from_iter([started.serving]),
-            admin: JoinSet::from_iter([admin_server::server::serve(
+            admin: JoinSet::from_iter([member::admin::server::serve(
                 listener,
-                admin_server::router(admin),
+                member::admin::router(admin),
                 started.config,
                 stop_admin.clone(),
             )]),

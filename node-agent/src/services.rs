@@ -15,18 +15,17 @@ mod tftp;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use admin_server::devices::DeviceHistory;
-use admin_server::files::FileStore;
-use admin_server::{Detail, Handlers};
 use anyhow::anyhow;
 use base::TextInput;
 use futures::future::BoxFuture;
-use health::Lacks;
-use kubernetes_client::Route;
 use listenfd::ListenFd;
-use member_config::Checked;
-use member_config::machine::Cache;
-use member_config::{Effective, LiveConfig, Reconfigure, Setup};
+use member::admin::devices::DeviceHistory;
+use member::admin::files::FileStore;
+use member::admin::{Detail, Handlers};
+use member::config::machine::Cache;
+use member::config::{Checked, Effective, LiveConfig, Reconfigure, Setup};
+use member::health::Lacks;
+use member::kubernetes::Route;
 use operator_api::MemberConfig;
 use operator_api::config::{Durability, ServiceKind, Timing};
 use prometheus::Registry;
@@ -85,7 +84,7 @@ async fn prepare(member: Member<'_>) -> anyhow::Result<Started> {
     }
 }
 
-/// The [`member_config::ServiceCheck`] of the services in this build.
+/// The [`member::config::ServiceCheck`] of the services in this build.
 pub(crate) fn check(effective: &Effective, reads_files: bool) -> anyhow::Result<Checked> {
     let inputs = Inputs {
         effective,
@@ -158,7 +157,7 @@ pub(crate) struct Started {
     pub config: LiveConfig,
     pub reconfigure: Reconfigure,
     /// On an edge cache: the link to its group, and whether copying over it fails.
-    pub upstream: Option<(UpstreamLink, health::Stall)>,
+    pub upstream: Option<(UpstreamLink, member::health::Stall)>,
     /// Runs the service while it is polled.
     pub serving: BoxFuture<'static, Result<(), ServeError>>,
     /// Where clients reach the leader.
@@ -186,7 +185,7 @@ pub(crate) struct Replaced(String);
 
 /// Starts the Raft node, and determines the member's configuration from its log.
 async fn start_node<S: Service>(setup: &Setup) -> anyhow::Result<(Node, Replica<S::State>, LiveConfig)> {
-    let (config, timing) = (&setup.own, member_config::timing(&setup.own));
+    let (config, timing) = (&setup.own, member::config::timing(&setup.own));
     // A hub has no edge caches, and `local` starts its own from the same binary.
     let awaits_caches = config.cache.is_none()
         && config.service.kind() != ServiceKind::Adc

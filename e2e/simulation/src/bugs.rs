@@ -7,8 +7,8 @@ pub(crate) fn parser() -> PossibleValuesParser {
     let all = [
         wal::simulation::BUGS,
         replication::simulation::BUGS,
-        kv::state::planted::BUGS,
-        kv::server::simulated::BUGS,
+        kv_core::planted::BUGS,
+        kv_server::server::simulated::BUGS,
     ];
     let named = all.into_iter().flatten();
     named

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kv::api::{self, ApiResponse, Lifetime, RequestOptions, Ticket, Value};
+use kv_api::{self as api, ApiResponse, Lifetime, RequestOptions, Ticket, Value};
 use linearizability::{Action, Operation, Outcome};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kv::api::{Lifetime, Operation, RequestOptions, Value};
+use kv_api::{Lifetime, Operation, RequestOptions, Value};
 use linearizability::Action;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

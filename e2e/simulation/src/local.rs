@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kv::api::{ApiResponse, Lifetime, RequestOptions, Ticket};
+use kv_api::{ApiResponse, Lifetime, RequestOptions, Ticket};
 use linearizability::Action;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

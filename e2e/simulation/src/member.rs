@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use kv::api::{ApiResponse, Refusal};
-use kv::server::simulated::{Front, Retention};
-use kv::state::KvState;
+use kv_api::{ApiResponse, Refusal};
+use kv_core::KvState;
+use kv_server::server::simulated::{Front, Retention};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use replication::simulation::Platform;

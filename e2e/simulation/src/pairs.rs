@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use kv::api::{
+use kv_api::{
     ApiResponse, Comparison, Condition, LIMIT, Lifetime, Operation, Refusal, RequestOptions, Row, Step,
     Transaction, Value,
 };
-use kv::server::simulated::Front;
+use kv_server::server::simulated::Front;
 use linearizability::Action;
 
 /// Whether a name is a pair's.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
-use kv::api::{ApiResponse, Lifetime, Operation, RequestOptions, Value};
+use kv_api::{ApiResponse, Lifetime, Operation, RequestOptions, Value};
 use replication::LOG_FORMAT;
 
 use crate::liveness::SLOW_DEADLINE;

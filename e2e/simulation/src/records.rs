@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kv::api::{ApiResponse, Operation, RequestOptions, Ticket, Value};
+use kv_api::{ApiResponse, Operation, RequestOptions, Ticket, Value};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use etcd_clients::Load;
-use kv::server::simulated::Retention;
+use kv_server::server::simulated::Retention;
 use linearizability::revisions::{Answer, Call, Change, Event, Keys, Record, Request};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

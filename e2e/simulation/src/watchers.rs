@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use kv::api::{LIMIT, Operation, RequestOptions};
-use kv::state::{Compacted, Event};
+use kv_api::{LIMIT, Operation, RequestOptions};
+use kv_core::{Compacted, Event};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;

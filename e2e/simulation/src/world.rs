@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv::server::simulated::Retention;
+use kv_server::server::simulated::Retention;
 use linearizability::Operation;
 use linearizability::revisions::{Call, Checked};
 

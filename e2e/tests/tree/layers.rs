@@ -143,7 +143,7 @@ fn violations(sources: &BTreeMap<Module, String>) -> Vec<String> {
 fn replication_imports_point_down_and_form_no_cycle() {
     let mut sources = BTreeMap::new();
     read_modules(
-        &source_root().join("node-agent/replication/src"),
+        &source_root().join("node-agent/platform/replication/src"),
         &[],
         &mut sources,
     )

@@ -318,7 +318,8 @@ fn pure_steps_of_the_operator_use_only_those_before_them() {
 fn only_replication_names_openraft() {
     let mut found = Vec::new();
     for (path, text) in sources().unwrap() {
-        if path.starts_with("node-agent/replication") || path == Path::new("e2e/tests/tree/tidy.rs") {
+        if path.starts_with("node-agent/platform/replication") || path == Path::new("e2e/tests/tree/tidy.rs")
+        {
             continue;
         }
         let named =
@@ -478,7 +479,7 @@ fn every_example_is_in_a_crate_with_doc_tests() {
 #[test]
 fn code_of_protocols_was_made_from_their_descriptions() {
     for name in [
-        "node-agent/replication/proto/peer",
+        "node-agent/platform/replication/proto/peer",
         "node-agent/services/kv/proto/kv",
         "node-agent/services/kv/etcd/proto/etcd",
         "node-agent/services/kv/etcd/proto/lock",

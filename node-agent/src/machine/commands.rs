@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use member_config::machine::Hooks;
+use member::config::machine::Hooks;
 use replication::Health;
 use tokio::sync::watch;
 

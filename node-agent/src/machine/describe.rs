@@ -2,7 +2,7 @@
 //! `quorate-agent local` writes the same file for its groups.
 
 use cli::group::{GroupDescription, MemberAddress};
-use member_config::machine::Cache;
+use member::config::machine::Cache;
 use operator_api::MemberConfig;
 use operator_api::config::Deployment;
 use replication::Node;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use health::discovery::Discovery;
-use member_config::machine::known_hosts::{self, KnownHosts};
+use member::config::machine::known_hosts::{self, KnownHosts};
+use member::health::discovery::Discovery;
 use replication::Node;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use gossip::{Member, View};
-use health::discovery::Discovery;
+use member::health::discovery::Discovery;
+use net::gossip::{Member, View};
 use replication::{MemberInfo, Node, NodeId};
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -75,7 +75,7 @@ const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
-    use gossip::{Facts, State};
+    use net::gossip::{Facts, State};
 
     use super::*;
 

@@ -1,16 +1,15 @@
-//! Holds the group's virtual IPs on this machine while its member serves clients (crate `address`).
+//! Holds the group's virtual IPs on this machine while its member serves clients (`net::address`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use address::{Addresses, Obstacle, Reports};
 use anyhow::Context;
 use base::error_chain;
-use member_config::machine::Hooks;
-use member_config::{Effective, LiveConfig};
+use member::config::machine::Hooks;
+use member::config::{Effective, LiveConfig};
+use net::address::{Addresses, Obstacle, Reports};
 use operator_api::MemberConfig;
-use operator_api::config::Deployment;
-use operator_api::config::POD_USER;
+use operator_api::config::{Deployment, POD_USER};
 use prometheus::IntGauge;
 use replication::{Health, Node, Shutdown};
 use tokio::sync::watch;
@@ -25,7 +24,8 @@ pub(super) fn leave_root(config: &MemberConfig) -> anyhow::Result<()> {
     if config.deployment() != Deployment::Pod || config.addresses.is_empty() {
         return Ok(());
     }
-    address::drop_root(POD_USER).with_context(|| format!("dropping root privileges for the user {POD_USER}"))
+    net::address::drop_root(POD_USER)
+        .with_context(|| format!("dropping root privileges for the user {POD_USER}"))
 }
 
 /// Whether the member's own file has virtual IPs. Only a new member must be able to hold them: one with data may have an
@@ -33,9 +33,9 @@ pub(super) fn leave_root(config: &MemberConfig) -> anyhow::Result<()> {
 pub(super) fn check(config: &MemberConfig) -> anyhow::Result<bool> {
     let is_new = config.deployment() == Deployment::Pod || !replication::has_trace_of_group(&config.data_dir);
     let read = if is_new {
-        member_config::usable_virtual_ips
+        member::config::usable_virtual_ips
     } else {
-        member_config::virtual_ips
+        member::config::virtual_ips
     };
     Ok(read(config)?.is_some())
 }
@@ -86,7 +86,7 @@ async fn hold(
     stop: Shutdown,
 ) {
     let first = loop {
-        if let Ok(Some(first)) = member_config::virtual_ips(&config.borrow_and_update().config) {
+        if let Ok(Some(first)) = member::config::virtual_ips(&config.borrow_and_update().config) {
             break first;
         }
         tokio::select! {
@@ -98,7 +98,7 @@ async fn hold(
     let (mut alarms, lease, is_last) = (reports.alarm.subscribe(), node.lease(), last.is_serving());
     let held = reports.held.subscribe();
     let may_hold = move || lease.is_valid() || is_last();
-    let follow = address::follow_changing(
+    let follow = net::address::follow_changing(
         addresses.subscribe(),
         claims.subscribe(),
         may_hold,
@@ -115,7 +115,7 @@ async fn hold(
     };
     let reconfigure = async {
         while config.changed().await.is_ok() {
-            let wanted = member_config::virtual_ips(&config.borrow_and_update().config)
+            let wanted = member::config::virtual_ips(&config.borrow_and_update().config)
                 .ok()
                 .flatten();
             if let Some(wanted) = wanted.or_else(|| Addresses::parse(&[], None).ok()) {
@@ -164,7 +164,7 @@ async fn claim(node: &Node, mut read_only: watch::Receiver<bool>, claims: &watch
 async fn watch_link(addresses: &watch::Sender<Addresses>, health: &Health) {
     loop {
         let checked = addresses.borrow().clone();
-        match spawn_blocking(move || address::check_link(&checked)).await {
+        match spawn_blocking(move || net::address::check_link(&checked)).await {
             Ok(Ok(())) => health.well(LINK_HEALTH_PART),
             // A failed read says nothing about the link. It happens when many addresses change at once.
             Ok(Err(Obstacle::Read(_))) | Err(_) => {}

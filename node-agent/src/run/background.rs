@@ -4,18 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use health::Lacks;
-use health::discovery::Discovery;
-use health::{Backups, Monitor, Observed};
 use keys::rotation::{self, Surroundings};
-use kubernetes_client::{Route, Routing};
-use member_config::machine::Machine;
-use member_config::{LiveConfig, Part, Reconfigure, Setup};
+use member::config::machine::Machine;
+use member::config::{LiveConfig, Part, Reconfigure, Setup};
+use member::health::discovery::Discovery;
+use member::health::{Backups, Lacks, Monitor, Observed};
+use member::kubernetes::{Route, Routing};
+use member::telemetry::Certificates;
 use operator_api::config::Deployment;
 use prometheus::Registry;
 use replication::Node;
 use replication::edge::UpstreamLink;
-use telemetry::Certificates;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -38,7 +37,7 @@ pub(super) struct Start<'a> {
     pub(super) read_only: watch::Sender<bool>,
     /// Tells the service whether all members have the same file sources.
     pub(super) are_sources_agreed: watch::Sender<bool>,
-    pub(super) origin: health::Origin,
+    pub(super) origin: member::health::Origin,
     pub(super) registry: &'a Registry,
 }
 
@@ -48,7 +47,7 @@ pub(super) struct Parts {
     live: LiveConfig,
     reconfigure: Reconfigure,
     lacks: Lacks,
-    upstream: Option<(UpstreamLink, health::Stall)>,
+    upstream: Option<(UpstreamLink, member::health::Stall)>,
     contents: Option<Arc<dyn backup::ContentSource>>,
 }
 
@@ -124,7 +123,11 @@ impl BackgroundTasks {
             tasks.spawn(config_changes::follow(live.clone(), monitor.clone(), seeds));
         }
         if let Some((upstream, stall)) = start.started.upstream {
-            tasks.spawn(health::check_in(live.clone(), lacks, (upstream.clone(), stall)));
+            tasks.spawn(member::health::check_in(
+                live.clone(),
+                lacks,
+                (upstream.clone(), stall),
+            ));
             let cache = node.clone();
             tasks.spawn(async move { match cache.copy_config(&upstream).await {} });
         }
@@ -134,7 +137,7 @@ impl BackgroundTasks {
         });
         tasks.spawn(rotation);
         tasks.spawn(memory::give_back(node.clone()));
-        telemetry::watch_disk(config.data_dir.clone(), node.repairs(), registry)?;
+        member::telemetry::watch_disk(config.data_dir.clone(), node.repairs(), registry)?;
         tasks.spawn(Certificates::new(registry)?.follow(live.watch(), node.health()));
         tasks.spawn(live.follow(start.started.reconfigure));
         tasks.spawn(async move { node.end_when_replaced().await });

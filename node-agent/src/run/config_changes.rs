@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use admin_client::{AdminClient, ClientError};
-use health::Monitor;
-use member_config::{ChangeError, LiveConfig};
+use member::config::{ChangeError, LiveConfig};
+use member::health::Monitor;
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
 use replication::{ConfigError, Feature};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use backup::{Archiver, ContentSource, LocalMember, archive_id};
 use base::StateFile;
 use base::atomic::Fsync;
-use member_config::LiveConfig;
+use member::config::LiveConfig;
 use operator_api::config::{ContinuousBackup, Deployment, MemberConfig};
 use operator_api::verdict::ContinuousStatus;
 use replication::{Role, Shutdown};
@@ -34,7 +34,7 @@ struct Supervisor {
     stop_archiver: Shutdown,
     /// Applied indexes that are not archived yet, each with the time at which it was first seen.
     pending: VecDeque<(u64, Instant)>,
-    origin: health::Origin,
+    origin: member::health::Origin,
     copy: CopyRecord,
 }
 
@@ -66,7 +66,7 @@ impl ContinuousTask {
         live: LiveConfig,
         files: Option<Arc<dyn ContentSource>>,
         status: watch::Sender<Option<ContinuousStatus>>,
-        origin: health::Origin,
+        origin: member::health::Origin,
     ) -> Self {
         let supervisor = Supervisor {
             origin,

@@ -7,9 +7,9 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use address::Addresses;
-use health::Monitor;
-use member_config::LiveConfig;
+use member::config::LiveConfig;
+use member::health::Monitor;
+use net::address::Addresses;
 use operator_api::config::ServiceSettings;
 use replication::Node;
 use tokio::sync::watch;
@@ -106,8 +106,8 @@ impl LastMember {
             }
             newest = newest.max(reached);
             let probe = move || {
-                let frames = address::received_frames(&addresses)?;
-                address::is_claimed(&addresses, PROBE_INTERVAL).map(|is_claimed| (is_claimed, frames))
+                let frames = net::address::received_frames(&addresses)?;
+                net::address::is_claimed(&addresses, PROBE_INTERVAL).map(|is_claimed| (is_claimed, frames))
             };
             let frames = match spawn_blocking(probe).await {
                 Ok(Ok((false, frames))) => frames,
@@ -137,7 +137,7 @@ impl LastMember {
         let (config, health) = (&self.config.effective().config, self.node.health());
         let is_enabled =
             matches!(&config.service, ServiceSettings::Tftp(tftp) if tftp.limits.serve_without_quorum);
-        let addresses = member_config::virtual_ips(config).ok()?;
+        let addresses = member::config::virtual_ips(config).ok()?;
         addresses.filter(|_| is_enabled && !health.is_ineligible() && !health.is_down())
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use base::blocking;
-use member_config::machine::Machine;
+use member::config::machine::Machine;
 use operator_api::MemberConfig;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -40,7 +40,7 @@ pub(super) fn follow(
             match blocking(move || read(&args)).await.context("reading").flatten() {
                 Ok((own, written, machine)) => {
                     node.health().well(HEALTH_PART);
-                    node.health().well(health::CLIENT_PORT_HEALTH_PART);
+                    node.health().well(member::health::CLIENT_PORT_HEALTH_PART);
                     let has_changed = machine.as_ref().map(Machine::fixed_settings) != at_start;
                     if let Some(machine) = machine.filter(|_| !has_changed) {
                         node.set_candidacy(machine.candidacy());
@@ -72,5 +72,5 @@ fn read(args: &Args) -> anyhow::Result<(MemberConfig, serde_json::Value, Option<
 }
 
 fn repeated_key(args: &Args) -> Option<String> {
-    member_config::file::open(args.config.as_ref()?).ok()?.repeated
+    member::config::file::open(args.config.as_ref()?).ok()?.repeated
 }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use admin_server::Archived;
 use backup::BootstrapArgs;
-use health::{Origin, RestoreRequest};
-use member_config::Setup;
+use member::admin::Archived;
+use member::config::Setup;
+use member::health::{Origin, RestoreRequest};
 use operator_api::MemberConfig;
 use operator_api::config::Deployment;
 use replication::Node;

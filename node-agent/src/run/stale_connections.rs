@@ -1,10 +1,10 @@
 //! Resets the TCP connections that a virtual IP leaves behind when it moves. The member that holds the address reports
-//! its connections to the others, and the next holder tickles their clients (see `address::Connection`).
+//! its connections to the others, and the next holder tickles their clients (see `net::address::Connection`).
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use address::{Connection, IpNet, OwnConnections, StaleConnections};
+use net::address::{Connection, IpNet, OwnConnections, StaleConnections};
 use prometheus::{IntGauge, Registry};
 use replication::Node;
 use tokio::sync::watch;
@@ -46,7 +46,7 @@ pub(super) async fn reset(node: &Node, mut held: watch::Receiver<Vec<IpNet>>, tr
         let due = stale.due(&addresses);
         // An address that was just released is listed once more, so that a planned move misses no connection.
         let listed = [std::mem::replace(&mut before, addresses.clone()), addresses].concat();
-        let work = move || (address::tickle(&due), address::connections(&listed));
+        let work = move || (net::address::tickle(&due), net::address::connections(&listed));
         let Ok((tickled, connections)) = spawn_blocking(work).await else {
             continue;
         };

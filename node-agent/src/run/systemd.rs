@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use health::Lacks;
+use member::health::Lacks;
 use replication::Node;
 use sd_notify::NotifyState;
 use tokio::time::{Instant, sleep};

@@ -8,15 +8,15 @@ mod set;
 use std::sync::Arc;
 use std::time::Duration;
 
-use adc::message::are_addresses;
 use adc::server::{BackupKey, HubAdmin, LiveSettings, StatusCounters, Tls};
-use adc::session::bot::ban_target;
-use adc::session::{About, Hybrid, Policy, Rate, Rates, Settings};
-use adc::state::{BanTarget, Class, Limits};
 use adc::{Adc, Metrics, Options};
+use adc_core::message::are_addresses;
+use adc_core::session::bot::ban_target;
+use adc_core::session::{About, Hybrid, Policy, Rate, Rates, Settings};
+use adc_core::state::{BanTarget, Class, Limits};
 use anyhow::{Context, anyhow, ensure};
 use base::TextInput;
-use member_config::Effective;
+use member::config::Effective;
 use operator_api::Bytes;
 use operator_api::config::{AdcClass, AdcFloodLimits, AdcFrontends, AdcRate, AdcSettings, ServiceSettings};
 use replication::Service as _;
@@ -131,9 +131,9 @@ fn client_socket(
 
 fn virtual_ips_of(effective: &Effective) -> Vec<std::net::IpAddr> {
     // Invalid addresses are refused before a configuration takes effect.
-    let addresses = member_config::virtual_ips(&effective.config).ok().flatten();
-    let networks = addresses.iter().flat_map(address::Addresses::networks);
-    networks.map(address::IpNet::addr).collect()
+    let addresses = member::config::virtual_ips(&effective.config).ok().flatten();
+    let networks = addresses.iter().flat_map(net::address::Addresses::networks);
+    networks.map(net::address::IpNet::addr).collect()
 }
 
 pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use kv::server::{LiveSettings, StatusHandle, load_tokens};
-use kv::state::Policy;
-use kv::{AccessFiles, Kv, Metrics, Options};
-use member_config::{Effective, LiveConfig};
+use kv_core::Policy;
+use kv_server::server::{LiveSettings, StatusHandle, load_tokens};
+use kv_server::{AccessFiles, Kv, Metrics, Options};
+use member::config::{Effective, LiveConfig};
 use operator_api::Bytes;
 use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvSettings, ServiceSettings};
 use replication::Service as _;
@@ -80,16 +80,16 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
             }
         }),
         client_address: client_address.to_string(),
-        ports: vec![kv::server::MEMBER_PORT],
+        ports: vec![kv_server::server::MEMBER_PORT],
         detail: Arc::new(move || {
             let quota_bytes = limits.borrow().quota_bytes;
-            kv::server::detail(&state, member_address, quota_bytes, &shown)
+            kv_server::server::detail(&state, member_address, quota_bytes, &shown)
         }),
         lacks: Arc::new(|| None),
         files: None,
         devices: None,
         contents: None,
-        handlers: admin_server::Handlers::default(),
+        handlers: member::admin::Handlers::default(),
     };
     match cache {
         Some(cache) => cache::shown(cache, replica, started, registry),
@@ -146,7 +146,7 @@ fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
             .map(|some| (some.prefix.clone(), policy(some.policy)))
             .collect(),
         tokens: tokens.map(load_tokens).transpose().map_err(|why| anyhow!(why))?,
-        etcd: Arc::new(kv::server::EtcdSettings {
+        etcd: Arc::new(kv_server::server::EtcdSettings {
             history_kept_for: (limits.history_seconds > 0)
                 .then(|| Duration::from_secs(limits.history_seconds.into())),
             history_bytes_max: Some(limits.history_bytes_max.0.min(KV_STORAGE_BYTES_MAX.0))

@@ -18,18 +18,20 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use futures::future::BoxFuture;
-use health::Lacks;
-use kubernetes_client::Route;
 use listenfd::ListenFd;
-use member_config::{LiveConfig, Setup};
+use member::config::{LiveConfig, Setup};
+use member::health::Lacks;
+use member::kubernetes::Route;
 use operator_api::MemberConfig;
 use operator_api::config::{LOCAL_ROOT, TftpSettings};
 use replication::{Node, Replica, ServeError, Service as _, Shutdown, VolatileTable};
-use tftp::content::ContentStore;
-use tftp::files::{ContentRestorer, Files};
 use tftp::sources::{PendingSources, Sources};
-use tftp::state::TftpState;
-use tftp::{Controls, HttpOptions, HttpServer, Metrics, MovingAddress, Options, Tftp};
+use tftp_core::state::TftpState;
+use tftp_server::content::ContentStore;
+use tftp_server::files::{ContentRestorer, Files};
+use tftp_server::http::{HttpOptions, HttpServer};
+use tftp_server::requests::{Controls, Metrics};
+use tftp_server::tftp::{MovingAddress, Options, Tftp};
 use tokio::sync::watch;
 
 use super::{Checked, Inputs, Member, Started, serve, start_node};
@@ -102,7 +104,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         }),
         client_address: client_address.to_string(),
         ports: tftp.http.iter().map(|_| HttpServer::PORT).collect(),
-        detail: Arc::new(move || tftp::server::transfers(&shown, &metrics, TRANSFERS_SHOWN_MAX)),
+        detail: Arc::new(move || tftp_server::tftp::transfers(&shown, &metrics, TRANSFERS_SHOWN_MAX)),
         lacks,
         handlers: admin.handlers(),
         files: Some(Arc::new(admin)),
@@ -124,8 +126,8 @@ fn keep_boot_records(
     if is_cache {
         return Box::pin(std::future::pending());
     }
-    let migration = tftp::boot::legacy::convert(files.clone(), replica.clone());
-    let alarm = tftp::boot::missing::report(replica.clone());
+    let migration = tftp_server::boot::legacy::convert(files.clone(), replica.clone());
+    let alarm = tftp_server::boot::missing::report(replica.clone());
     Box::pin(async { tokio::join!(migration, alarm).0 })
 }
 
@@ -178,7 +180,9 @@ pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
 fn kept_port(config: &MemberConfig, tftp: &TftpSettings) -> Option<UdpSocket> {
     let is_kept = !config.addresses.is_empty();
     // Ignore a bind error here: the member binds again, and reports the error, when it becomes the leader.
-    is_kept.then(|| tftp::server::bind(tftp.listen).ok()).flatten()
+    is_kept
+        .then(|| tftp_server::tftp::bind(tftp.listen).ok())
+        .flatten()
 }
 
 async fn open_files(

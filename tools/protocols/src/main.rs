@@ -11,7 +11,7 @@ mod json;
 
 /// The folder of a crate, and the name of its description without its ending.
 const PROTOCOLS: [(&str, &str); 5] = [
-    ("node-agent/replication", "peer"),
+    ("node-agent/platform/replication", "peer"),
     ("node-agent/services/kv", "kv"),
     (ETCD, "etcd"),
     (ETCD, "lock"),

@@ -20,8 +20,8 @@ mod worker;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use front::ConnectionLimit;
 use futures::FutureExt as _;
+use net::front::ConnectionLimit;
 use replication::{Replica, ServeError, Service, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
@@ -32,10 +32,10 @@ pub use counters::{Metrics, StatusCounters};
 pub use settings::{Configure, LiveSettings};
 pub use tls::Tls;
 
-use crate::session::Policy;
-use crate::state::{AdcState, Class, Limits, Order, OrderError, folded};
-use crate::vault::Vault;
 use accept::Acceptor;
+use adc_core::session::Policy;
+use adc_core::state::{AdcState, Class, Limits, Order, OrderError, folded};
+use adc_core::vault::Vault;
 use counters::Counters;
 use peer_client::PeerClient;
 use worker::{TO_HUB_MAX, WorkerHandle};

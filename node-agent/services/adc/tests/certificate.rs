@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use adc::server::{LiveSettings, Tls};
-use adc::session::{About, Rate, Rates, Settings};
-use adc::state::{AdcState, Limits};
 use adc::{Adc, Metrics, Options};
+use adc_core::session::{About, Rate, Rates, Settings};
+use adc_core::state::{AdcState, Limits};
 use data_encoding::BASE32_NOPAD;
 use prometheus::Registry;
 use replication::{Durability, Node, NodeOptions, Service as _, Shutdown, Timing};

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use adc::message::fold_nick;
 use adc::server::{HubAdmin, HubAdminError, Registration};
-use adc::session::bot::read_ban_target;
-use adc::state::{BotMessage, BotProfile, Class, Order};
+use adc_core::message::fold_nick;
+use adc_core::session::bot::read_ban_target;
+use adc_core::state::{BotMessage, BotProfile, Class, Order};
 use admin_client::endpoints::{self, EventsQuery};
-use admin_server::{Call, ErrorResponse, Handlers, Outcome, StatusCode, out_of_scope, wrong_token};
 use anyhow::{Context as _, anyhow};
 use base::TextInput;
+use member::admin::{Call, ErrorResponse, Handlers, Outcome, StatusCode, out_of_scope, wrong_token};
 use operator_api::admin::hub::{
     HubAccount, HubAudit, HubBan, HubBot, HubBotMessage, HubDone, HubEvent, HubEvents, HubImport,
     HubImportReport, HubImported, HubLogin, HubMute, HubOrder, HubRename, HubUser,
@@ -392,7 +392,7 @@ pub(super) struct UsersFile {
 /// accounts exist, because a hub that opened earlier could give an owner's nick to a guest.
 pub(super) async fn follow_users_file(
     hub: watch::Receiver<HubAdmin>,
-    config: member_config::LiveConfig,
+    config: member::config::LiveConfig,
     mut file: watch::Receiver<Option<TextInput>>,
     may_open: oneshot::Sender<()>,
 ) -> std::convert::Infallible {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use adc::server::HubAdmin;
-use adc::state::AdcState;
-use adc::vault::{Vault, VaultKeys};
+use adc_core::state::AdcState;
+use adc_core::vault::{Vault, VaultKeys};
 use keys::Keys;
 use replication::Health;
 

@@ -4,11 +4,11 @@ mod value;
 
 use std::sync::Arc;
 
-use adc::peer::Setting;
 use adc::server::Configure;
+use adc_core::peer::Setting;
 use anyhow::{Context as _, anyhow, bail};
 use base::blocking;
-use member_config::{ChangeError, LiveConfig};
+use member::config::{ChangeError, LiveConfig};
 use operator_api::ServiceKind;
 use operator_api::admin::config::{ConfigShown, EditConfig, Writer};
 use operator_api::config::Declaration;

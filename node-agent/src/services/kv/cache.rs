@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use kv::state::KvState;
-use kv::{KvCacheLink, KvCacheOptions};
-use member_config::machine;
+use kv_core::KvState;
+use kv_server::{KvCacheLink, KvCacheOptions};
+use member::config::machine;
 use operator_api::MemberConfig;
 use prometheus::Registry;
 use replication::edge::UpstreamLink;

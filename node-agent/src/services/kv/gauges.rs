@@ -1,7 +1,7 @@
 //! The key-value service's own metrics, read from its state at each scrape.
 
-use kv::server::{LiveSettings, alarm_at};
-use kv::state::KvState;
+use kv_core::KvState;
+use kv_server::server::{LiveSettings, alarm_at};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntGauge};

@@ -6,20 +6,24 @@ mod trash;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-use admin_server::Handlers;
-use admin_server::files::{Author, Batch, ByteStream, FileError, FileStore, FileView};
 use futures::StreamExt;
 use futures::future::BoxFuture;
+use member::admin::Handlers;
+use member::admin::files::{Author, Batch, ByteStream, FileError, FileStore, FileView};
 use operator_api::admin::boot::BootDevice;
 use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use replication::{ProposeError, Replica};
-use tftp::files::{DeclineKind, ExpectedContent, Files, GetError, PutError, RemoveError, StagedChange};
-use tftp::names::Resolution;
-use tftp::names::map_file::NameRequest;
-use tftp::path::FilePath;
 use tftp::sources::SourceControl;
-use tftp::state::{ContentHash, FileVersion, ParseHashError, TftpState};
-use tftp::{Controls, Metrics, Preview, TemplateRequest};
+use tftp_core::path::FilePath;
+use tftp_core::state::{ContentHash, FileVersion, ParseHashError, TftpState};
+use tftp_server::files::{
+    DeclineKind, ExpectedContent, Files, GetError, PutError, RemoveError, StagedChange,
+};
+use tftp_server::requests::{Controls, Metrics};
+use tftp_server::rules::Preview;
+use tftp_server::rules::names::Resolution;
+use tftp_server::rules::names::map_file::NameRequest;
+use tftp_server::rules::template::TemplateRequest;
 
 /// Maximum number of files in one page of a listing. A slow client of the admin port holds one page in memory.
 const PAGE_FILES_MAX: usize = 256;
@@ -129,7 +133,9 @@ fn put_error(error: PutError) -> FileError {
         | PutError::Faulty(_)
         | PutError::Exists => FileError::BodyBroken(error_chain(error)),
         PutError::TooLarge { .. } | PutError::TooManyFiles { .. } => FileError::Full(error_chain(error)),
-        PutError::Store(tftp::content::ContentError::DiskFull { .. }) => FileError::Full(error_chain(error)),
+        PutError::Store(tftp_server::content::ContentError::DiskFull { .. }) => {
+            FileError::Full(error_chain(error))
+        }
         PutError::Store(_) | PutError::NoQuorum { .. } => FileError::Unavailable(error_chain(error)),
     }
 }
@@ -314,7 +320,7 @@ impl FileStore for Adapter {
     fn is_private(&self, path: &str) -> bool {
         let is_source = |path: FilePath| {
             self.replica
-                .local(|state| tftp::boot::route::is_template_source(state, path.as_str()))
+                .local(|state| tftp_server::boot::route::is_template_source(state, path.as_str()))
         };
         checked(path).is_ok_and(is_source)
     }

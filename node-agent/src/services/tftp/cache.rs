@@ -3,22 +3,22 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
-use member_config::machine;
+use member::config::machine;
 use operator_api::MemberConfig;
 use operator_api::config::TftpSettings;
 use prometheus::Registry;
 use replication::edge::UpstreamLink;
 use replication::{Node, Replica};
 use serde_json::{Value, json};
-use tftp::ExplainCacheMiss;
-use tftp::files::{FileCacheOptions, FileCacheStatus, Files};
-use tftp::state::TftpState;
+use tftp_core::state::TftpState;
+use tftp_server::files::{FileCacheOptions, FileCacheStatus, Files};
+use tftp_server::requests::ExplainCacheMiss;
 
 use super::Started;
 use crate::services::cache_metrics::{self, CacheState};
 
 /// The edge cache of the TFTP service's files.
-type Cache = tftp::files::Cache<Replica<TftpState>, UpstreamLink>;
+type Cache = tftp_server::files::Cache<Replica<TftpState>, UpstreamLink>;
 
 /// Sets this process up as an edge cache of the upstream group configured in `terms`.
 pub(super) async fn follow(

@@ -5,8 +5,8 @@ use backup::{ContentSource, OpenedContent};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use replication::{ArchivedEntry, Replica};
-use tftp::files::Files;
-use tftp::state::{ContentHash, TftpState};
+use tftp_core::state::{ContentHash, TftpState};
+use tftp_server::files::Files;
 
 pub(super) struct Contents(pub(super) Files, pub(super) Replica<TftpState>);
 

@@ -3,15 +3,15 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use admin_server::devices;
+use member::admin::devices;
 use operator_api::admin::devices::{
     DEVICES_MAX, DeviceRequest, DeviceRequests, Devices, DevicesQuery, MISSED_MAX, MissedName,
 };
 use operator_api::config::ProxyDhcp;
-use tftp::Metrics;
-use tftp::boot::Mac;
-use tftp::history::{DeviceHistory, Protocol, RequestRecord};
-use tftp::server::ProxyDhcpOptions;
+use tftp_server::boot::Mac;
+use tftp_server::boot::history::{DeviceHistory, Protocol, RequestRecord};
+use tftp_server::dhcp::ProxyDhcpOptions;
+use tftp_server::requests::Metrics;
 use tokio::sync::watch;
 
 pub(super) fn history(

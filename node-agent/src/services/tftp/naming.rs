@@ -8,10 +8,11 @@ use anyhow::{Context, anyhow};
 use base::{Reloadable, TextInput};
 use ipnet::IpNet;
 use operator_api::config::{NameRule, Template, TftpSettings};
-use tftp::names::map_file::MapFile;
-use tftp::names::{Action, Names, RuleSettings};
-use tftp::path::FilePath;
-use tftp::{Naming, Users, WebPort};
+use tftp_core::path::FilePath;
+use tftp_server::rules::boot::WebPort;
+use tftp_server::rules::names::map_file::MapFile;
+use tftp_server::rules::names::{Action, Names, RuleSettings};
+use tftp_server::rules::{Naming, Users};
 
 pub(super) fn naming(
     tftp: &TftpSettings,
@@ -57,9 +58,9 @@ fn template_worker() -> Command {
     command
 }
 
-fn rule(rule: &NameRule) -> anyhow::Result<tftp::names::NameRule> {
+fn rule(rule: &NameRule) -> anyhow::Result<tftp_server::rules::names::NameRule> {
     let ignored = rule.ignored_options.iter();
-    Ok(tftp::names::NameRule {
+    Ok(tftp_server::rules::names::NameRule {
         pattern: rule
             .pattern
             .parse()

@@ -3,13 +3,13 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use member_config::Effective;
+use member::config::Effective;
 use operator_api::MemberConfig;
 use operator_api::config::ServiceSettings;
 use replication::Replica;
-use tftp::server::{ProxyDhcp, ProxyDhcpOptions, ServerAddress};
-use tftp::state::TftpState;
-use tftp::{Controls, Metrics};
+use tftp_core::state::TftpState;
+use tftp_server::dhcp::{ProxyDhcp, ProxyDhcpOptions, ServerAddress};
+use tftp_server::requests::{Controls, Metrics};
 use tokio::sync::watch;
 
 use super::devices;

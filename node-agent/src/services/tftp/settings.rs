@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use member_config::{Effective, Reconfigure};
-use operator_api::config::Deployment;
-use operator_api::config::{FileSource, ServiceSettings, TftpSettings};
-use outbound::Proxies;
+use member::config::{Effective, Reconfigure};
+use net::outbound::Proxies;
+use operator_api::config::{Deployment, FileSource, ServiceSettings, TftpSettings};
 use replication::Health;
-use tftp::files::{FileLimits, Files};
 use tftp::sources::{HttpFile, Source, SourceUpdates};
-use tftp::transfer::Limits;
-use tftp::{LiveSettings, UploadRule, Uploads};
+use tftp_core::transfer::Limits;
+use tftp_server::files::{FileLimits, Files};
+use tftp_server::requests::LiveSettings;
+use tftp_server::rules::{UploadRule, Uploads};
 use tokio::sync::watch;
 
 use super::naming;
@@ -129,7 +129,7 @@ pub(super) fn sources(effective: &Effective, checks_ca: bool) -> anyhow::Result<
                     bytes_max: bytes_max.0,
                     ca_file: ca_file.as_deref(),
                 };
-                let proxies = Proxies::from_environment(&member_config::file::environment);
+                let proxies = Proxies::from_environment(&member::config::file::environment);
                 let open = if checks_ca {
                     Source::http
                 } else {

@@ -1,4 +1,4 @@
-use member_config::document::read;
+use member::config::document::read;
 use operator_api::ServiceKind;
 
 use crate::services::check;

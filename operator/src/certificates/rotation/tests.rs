@@ -283,7 +283,7 @@ fn damaged_ca_is_replaced_and_stays_trusted_if_possible() {
     assert_eq!(blocks(&world.members.unwrap().ca_bundle).len(), 1);
 }
 
-/// Members compute the same digest: `node-agent/replication/src/transport/tls.rs`.
+/// Members compute the same digest: `node-agent/platform/replication/src/transport/tls.rs`.
 #[test]
 fn the_digest_is_what_members_say() {
     assert_eq!(

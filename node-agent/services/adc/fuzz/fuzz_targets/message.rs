@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use adc::message::{LineReader, Message, escape, unescape};
+use adc_core::message::{LineReader, Message, escape, unescape};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -5,14 +5,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use front::{ConnectionLimit, LEADER_PORT, LeaderPort, Listener, MEMBER_PORT, Permit, Port, Turn};
+use adc_core::state::{AdcState, LinkId};
+use net::front::{ConnectionLimit, LEADER_PORT, LeaderPort, Listener, MEMBER_PORT, Permit, Port, Turn};
 use replication::Replica;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 
 use super::events::ToWorker;
 use super::{Counters, Options};
-use crate::state::{AdcState, LinkId};
 
 /// The response to a connection that exceeds a limit.
 const TOO_MANY: &[u8] =

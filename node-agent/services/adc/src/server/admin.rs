@@ -13,10 +13,10 @@ pub use activities::Activities;
 pub use import::Imported;
 
 use super::{orders_for, renaming};
-use crate::state::{
+use adc_core::state::{
     Account, AdcState, Class, Command, Limits, Order, OrderError, Outcome, SealedPassword, folded,
 };
-use crate::vault::Vault;
+use adc_core::vault::Vault;
 
 const PASSWORD_BYTES_MAX: usize = 256;
 /// Maximum number of accounts in one log entry, which then has at most 400 KiB.
@@ -68,7 +68,7 @@ impl Registration {
     /// # Errors
     /// When the nick is invalid, or the password does not have 1 to 256 bytes.
     pub fn check(&self) -> Result<(), HubAdminError> {
-        if crate::message::check_nick(&self.nick).is_err() {
+        if adc_core::message::check_nick(&self.nick).is_err() {
             return Err(HubAdminError::Invalid("this nick is invalid"));
         }
         check_password(&self.password)

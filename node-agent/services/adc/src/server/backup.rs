@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 
+use adc_core::state::{AdcState, SealedPassword};
+use adc_core::vault::{Vault, VaultKeys};
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use replication::{Frozen, State as _};
-
-use crate::state::{AdcState, SealedPassword};
-use crate::vault::{Vault, VaultKeys};
 
 /// Re-encrypts a hub's passwords for a backup, and on restore.
 pub struct BackupKey {
@@ -156,7 +155,7 @@ mod tests {
     use replication::{BackupHook as _, LogTime};
 
     use super::*;
-    use crate::state::{Class, Command, Limits, Order};
+    use adc_core::state::{Class, Command, Limits, Order};
 
     const LIMITS: Limits = Limits {
         users_max: 10,

@@ -6,14 +6,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use adc_core::message::Sid;
+use adc_core::state::{Command, Event, Front, Limits};
 use replication::NodeId;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use super::peer_client::PeerClient;
-use crate::message::Sid;
-use crate::state::{Command, Event, Front, Limits};
 
 /// Maximum number of events in one log entry.
 const BATCH_EVENTS_MAX: usize = 1024;

@@ -1,8 +1,7 @@
 //! Counters of a member, for its status and for Prometheus.
 
+use adc_core::state::Refusal;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
-
-use crate::state::Refusal;
 
 /// Why a login is refused: the values of the label `reason`.
 const REASONS: [&str; 7] = ["full", "nick", "cid", "sid", "password", "unregistered", "banned"];

@@ -2,12 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use adc_core::message::{Cid, Salt, Sid};
+use adc_core::peer::Proof;
+use adc_core::session::{Barred, Census, Login, Reach, Unproved};
+use adc_core::state::{Class, Departure, Event, LinkId, Refusal};
 use bytes::Bytes;
-
-use crate::message::{Cid, Salt, Sid};
-use crate::peer::Proof;
-use crate::session::{Barred, Census, Login, Reach, Unproved};
-use crate::state::{Class, Departure, Event, LinkId, Refusal};
 
 use super::accept::Accepted;
 use super::roster::PackedList;

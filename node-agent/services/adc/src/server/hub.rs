@@ -24,6 +24,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use adc_core::message::{Sid, SidBlock};
+use adc_core::session::{Policy, Settings};
+use adc_core::state::{AdcState, Claim, Event, Limits, LinkId};
+use adc_core::vault::Vault;
 use bytes::{Bytes, BytesMut};
 use replication::{NodeId, Replica, Shutdown};
 use tokio::sync::{mpsc, watch};
@@ -40,10 +44,6 @@ use super::relays::{RelayResult, Relays};
 use super::roster::Roster;
 use super::settings::LiveSettings;
 use super::worker::WorkerHandle;
-use crate::message::{Sid, SidBlock};
-use crate::session::{Policy, Settings};
-use crate::state::{AdcState, Claim, Event, Limits, LinkId};
-use crate::vault::Vault;
 use maintenance::Maintenance;
 
 /// Interval of the hub task's periodic work.

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use adc_core::message::Sid;
+use adc_core::peer::{self, Guess, PeerRequest, Proof, Relayed, Reply, Setting};
+use adc_core::session::Unproved;
+use adc_core::state::{AdcState, Class, Command, Front, LinkId};
 use bytes::Bytes;
-use front::{Leader, Peers};
+use net::front::{Leader, Peers};
 use replication::{AskError, NodeId, Replica};
 use tokio::sync::{mpsc, oneshot};
 
 use super::Configure;
-use crate::message::Sid;
-use crate::peer::{self, Guess, PeerRequest, Proof, Relayed, Reply, Setting};
-use crate::session::Unproved;
-use crate::state::{AdcState, Class, Command, Front, LinkId};
 
 /// Maximum size of another member's response, in bytes.
 const REPLY_BYTES_MAX: usize = 1 << 20;

@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use adc_core::message::Sid;
+use adc_core::peer::{PeerRequest, Relayed};
+use adc_core::session::Reach;
+use adc_core::state::Front;
 use replication::NodeId;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use super::peer_client::{Incoming, PeerClient};
-use crate::message::Sid;
-use crate::peer::{PeerRequest, Relayed};
-use crate::session::Reach;
-use crate::state::Front;
 
 /// Maximum number of bytes that wait for one member. Further lines are dropped.
 const QUEUE_BYTES_MAX: usize = 16 << 20;

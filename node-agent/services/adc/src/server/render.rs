@@ -1,10 +1,9 @@
 //! Formats changes of the replicated state as the ADC lines that are sent to users.
 
+use adc_core::message::{LineBuilder, Redirects, Sid, escape, fields, unescape};
+use adc_core::session::bot::is_command;
+use adc_core::state::{ChatLine, Departure};
 use bytes::{BufMut as _, BytesMut};
-
-use crate::message::{LineBuilder, Redirects, Sid, escape, fields, unescape};
-use crate::session::bot::is_command;
-use crate::state::{ChatLine, Departure};
 
 /// Seconds after which a user that lost its session may log in again.
 const AGAIN_S: u64 = 1;

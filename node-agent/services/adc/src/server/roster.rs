@@ -6,14 +6,13 @@ mod packed;
 
 use std::sync::Arc;
 
+use adc_core::message::{Sid, fields};
+use adc_core::state::{Home, LinkId, User, merged_inf};
 use bytes::{BufMut, Bytes, BytesMut};
 use replication::NodeId;
 
-use packed::Packed;
-
 use super::id_map::IdMap;
-use crate::message::{Sid, fields};
-use crate::state::{Home, LinkId, User, merged_inf};
+use packed::Packed;
 
 /// Users per segment. Rebuilding one copies about 40 KiB, and a list of 5,000 users has 20 segments.
 const SEGMENT_USERS: usize = 256;

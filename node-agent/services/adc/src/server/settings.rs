@@ -5,15 +5,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use front::ConnectionLimit;
+use adc_core::peer::Setting;
+use adc_core::session::{Nat, Settings};
+use adc_core::state::{BanTarget, Limits};
+use net::front::ConnectionLimit;
 use replication::Health;
 use tokio::sync::watch;
 
 use super::counters::Counters;
 use super::tls::{CERTIFICATE, Tls};
-use crate::peer::Setting;
-use crate::session::{Nat, Settings};
-use crate::state::{BanTarget, Limits};
 
 /// The options that take effect without a restart. Every number must be positive, unless its field documents a meaning for 0.
 #[derive(Debug, Clone)]

@@ -3,14 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use adc_core::state::OwnCertificate;
+use adc_core::vault::Vault;
 use data_encoding::BASE32_NOPAD;
-use front::Certificate;
+use net::front::Certificate;
 use replication::Health;
 use rustls::ServerConfig;
 use tracing::info;
-
-use crate::state::OwnCertificate;
-use crate::vault::Vault;
 
 /// The ALPN protocol id of ADC.
 const ALPN: &str = "adc";

@@ -11,6 +11,7 @@ mod errors;
 pub mod gateway;
 pub mod json;
 mod method;
+pub mod snapshot;
 
 pub use errors::Error;
 pub use generated::{etcdserverpb, v3electionpb, v3lockpb};

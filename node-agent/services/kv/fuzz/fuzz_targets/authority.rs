@@ -3,7 +3,7 @@
 
 #![no_main]
 
-#[path = "../../src/server/authority.rs"]
+#[path = "../../server/src/server/authority.rs"]
 mod authority;
 
 use std::io;

@@ -4,20 +4,10 @@
 #![no_main]
 #![allow(dead_code, unused_imports, reason = "the server uses more of these files")]
 
-// The parser is private, and its crate would bring all of Raft. So this target includes the source, and provides the
-// one type of `tftp_files` that it names.
-extern crate self as tftp_files;
-
-#[path = "../../http/src"]
+// The parser is private, so this target includes its source.
+#[path = "../../server/src/http"]
 mod http {
     pub mod message;
-}
-mod state {
-    pub struct FileVersion {
-        pub content: &'static str,
-        pub size: u64,
-        pub modified_unix_ms: u64,
-    }
 }
 
 use std::time::SystemTime;

@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use tftp_protocol::packet::{Limits, Packet, negotiate};
+use tftp_core::packet::{Limits, Packet, negotiate};
 
 fuzz_target!(|bytes: &[u8]| {
     match Packet::decode(bytes) {

@@ -33,7 +33,7 @@ const KINDS: [(&str, &str); 9] = [
 pub(super) fn parse(declared: &Declaration, typed: &str) -> Result<Value, String> {
     let (option, value) = (declared.name(), value_of(declared, typed));
     if value.is_object()
-        && let Some(repeated) = member_config::syntax::repeated_in_json(typed)
+        && let Some(repeated) = member::config::syntax::repeated_in_json(typed)
     {
         return Err(repeated);
     }

@@ -10,19 +10,21 @@ use std::convert::Infallible;
 use std::net::Ipv4Addr;
 
 use admin_client::endpoints;
-use admin_server::files::FileError;
-use admin_server::{Call, ErrorResponse, Handlers, Outcome, Reader, StatusCode};
 use bytes::Bytes;
+use member::admin::files::FileError;
+use member::admin::{Call, ErrorResponse, Handlers, Outcome, Reader, StatusCode};
 use operator_api::admin::boot::{
     BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited,
     EditsOnTerms, Marked, OnTerms, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary,
     Selection,
 };
-use tftp::boot::inventory::{Change, Declared, DeviceName, Edited, Profile, Refusal, Start};
-use tftp::boot::{Boot, DEVICES, Device, Identity, Mac, PROFILES, ProfileName};
-use tftp::files::BootError;
-use tftp::state::TftpState;
-use tftp::{BootFault, TRIAL_TIME_MAX, TemplateRequest};
+use tftp_core::state::TftpState;
+use tftp_server::boot::inventory::{Change, Declared, DeviceName, Edited, Profile, Refusal, Start};
+use tftp_server::boot::{Boot, DEVICES, Device, Identity, Mac, PROFILES, ProfileName};
+use tftp_server::files::BootError;
+use tftp_server::rules::boot::BootFault;
+use tftp_server::rules::template::TemplateRequest;
+use tftp_server::rules::templates::TRIAL_TIME_MAX;
 use tokio::time::Instant;
 
 use super::{Adapter, checked, propose_error, put_error};
@@ -105,7 +107,8 @@ impl Adapter {
         let now_ms = self.files.wall_ms();
         let devices: Vec<_> = self.replica.local(|state| {
             let devices = state.inventory().devices_after(None);
-            let devices = devices.filter(|(_, own)| tftp::boot::answers::are_needed(own, name, now_ms));
+            let devices =
+                devices.filter(|(_, own)| tftp_server::boot::answers::are_needed(own, name, now_ms));
             devices.map(|(name, _)| name.clone()).collect()
         });
         let is_stored = self
@@ -165,8 +168,8 @@ impl Adapter {
             .await
         {
             Err(BootFault::Faulty(why)) => Some(why),
-            Ok(cmdline) if profile.loader == tftp::boot::inventory::Loader::Shim => {
-                let words = tftp::boot::grub::words(&cmdline.to_string());
+            Ok(cmdline) if profile.loader == tftp_server::boot::inventory::Loader::Shim => {
+                let words = tftp_server::boot::grub::words(&cmdline.to_string());
                 words.err().map(|unfit| unfit.to_string())
             }
             _ => None,
@@ -325,7 +328,7 @@ impl Adapter {
         let find = |state: &TftpState| {
             let profile = match state.lookup(&script) {
                 Some(_) => BootProfile {
-                    script: Some(tftp::boot::inventory::PROFILE_SCRIPT.to_owned()),
+                    script: Some(tftp_server::boot::inventory::PROFILE_SCRIPT.to_owned()),
                     ..BootProfile::default()
                 },
                 None => output::profile(state.inventory().profile(&name)?),
@@ -335,7 +338,7 @@ impl Adapter {
         let found = self.read(call.accepts_stale(), find).await?;
         let mut marked = found.ok_or_else(|| missing("profile", call.name()))?;
         if matches!(call.reader, Reader::Anonymous(_))
-            && tftp::boot::script::is_template(&marked.profile.cmdline)
+            && tftp_server::boot::script::is_template(&marked.profile.cmdline)
         {
             "(needs the token)".clone_into(&mut marked.profile.cmdline);
         }

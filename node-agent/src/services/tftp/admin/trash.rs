@@ -1,11 +1,11 @@
 //! Connects the group's trash and its sources to the admin API.
 
 use admin_client::endpoints;
-use admin_server::files::FileError;
-use admin_server::{Call, ErrorResponse, Handlers, Outcome, StatusCode};
+use member::admin::files::FileError;
+use member::admin::{Call, ErrorResponse, Handlers, Outcome, StatusCode};
 use operator_api::admin::trash::{TrashQuery, TrashSelection, TrashedFile, Undeleted, VERSIONS_MAX};
 use tftp::sources::DecisionError;
-use tftp::state::TftpState;
+use tftp_core::state::TftpState;
 
 use super::{Adapter, propose_error, put_error};
 

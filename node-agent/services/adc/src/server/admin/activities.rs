@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use adc_core::state::{Activity, AdcState};
+
 use super::{HubAdmin, HubAdminError};
-use crate::state::{Activity, AdcState};
 
 /// Maximum number of events in one response.
 const ACTIVITIES_MAX: usize = 1000;

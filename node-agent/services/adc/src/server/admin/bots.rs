@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
+use adc_core::session::bot::is_builtin;
+use adc_core::state::{BotMessage, BotProfile, Order, OrderError};
+
 use super::{HubAdmin, HubAdminError};
-use crate::session::bot::is_builtin;
-use crate::state::{BotMessage, BotProfile, Order, OrderError};
 
 /// Maximum number of messages that wait for their users.
 const WAITING_MAX: usize = 1024;

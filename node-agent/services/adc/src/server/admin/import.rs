@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use adc_core::session::bot::read_ban_target;
+use adc_core::state::{Account, BanTarget, Class, Order, folded};
+
 use super::{BULK_ACCOUNTS_MAX, HubAdmin, HubAdminError, Registration};
-use crate::session::bot::read_ban_target;
-use crate::state::{Account, BanTarget, Class, Order, folded};
 
 /// Maximum number of bans in one log entry. Applying each looks at every user.
 const BULK_BANS_MAX: usize = 100;
@@ -122,7 +123,7 @@ impl HubAdmin {
         let mut bans = Vec::new();
         for text in targets {
             let target = read_ban_target(text).and_then(|target| match target {
-                BanTarget::Nick(nick) => match crate::message::check_nick(&nick) {
+                BanTarget::Nick(nick) => match adc_core::message::check_nick(&nick) {
                     Ok(()) => Ok(BanTarget::Nick(folded(&nick, &self.limits))),
                     Err(error) => Err(error.to_string()),
                 },

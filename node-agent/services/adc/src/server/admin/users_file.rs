@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use adc_core::state::{FileChange, Order, OrderError, folded};
+
 use super::{BULK_ACCOUNTS_MAX, HubAdmin, HubAdminError, Registration};
-use crate::state::{FileChange, Order, OrderError, folded};
 
 impl HubAdmin {
     /// Registers the file's users, and removes the accounts that came from the file but are no longer in it. An account

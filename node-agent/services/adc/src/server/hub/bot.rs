@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use adc_core::message::Sid;
+use adc_core::peer::Setting;
+use adc_core::session::bot::{self, List, Offers, Request};
+use adc_core::state::{Class, Event, LinkId, Order, SealedPassword, folded};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
@@ -10,10 +14,6 @@ use super::super::events::ToWorker;
 use super::super::peer_client::PeerClient;
 use super::super::{orders_for, renaming, render};
 use super::{Client, Hub, lists};
-use crate::message::Sid;
-use crate::peer::Setting;
-use crate::session::bot::{self, List, Offers, Request};
-use crate::state::{Class, Event, LinkId, Order, SealedPassword, folded};
 
 const PASSWORD_BYTES_MAX: usize = 256;
 /// Maximum number of `+set` commands in flight at one member.

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use adc_core::message::{LineBuilder, Message, Sid, unescape};
+use adc_core::session::bot::for_bot;
+use adc_core::state::{Departure, Event};
 use bytes::{Bytes, BytesMut};
 
 use super::super::events::ToWorker;
 use super::super::{render, roster};
 use super::Hub;
-use crate::message::{LineBuilder, Message, Sid, unescape};
-use crate::session::bot::for_bot;
-use crate::state::{Departure, Event};
 
 impl Hub {
     /// Tells all users that a bot has joined or changed, or without `inf` that it has left.

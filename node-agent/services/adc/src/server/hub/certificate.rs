@@ -1,19 +1,19 @@
 //! The certificate of a hub whose options name none. The leader makes it once, and the directory keeps it, so that its
 //! keyprint is the same on every member and survives a restore.
 
+use adc_core::state::{Command, OwnCertificate};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::Hub;
 use crate::server::Tls;
-use crate::state::{Command, OwnCertificate};
 
 /// This member's view of the hub's own certificates.
 pub(super) struct OwnTls {
     /// The certificates in the directory when `tls` was chosen.
     seen: Vec<OwnCertificate>,
     /// The vault's key at that time.
-    key: Option<[u8; crate::vault::KEY_BYTES]>,
+    key: Option<[u8; adc_core::vault::KEY_BYTES]>,
     /// The first of them that this member can decrypt.
     tls: Option<Tls>,
     shown: watch::Sender<Option<Tls>>,

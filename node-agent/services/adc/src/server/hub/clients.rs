@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use adc_core::message::{Sid, is_hubs_to_say, without_tags};
+use adc_core::peer::Relayed;
+use adc_core::session::{Census, Login, Reach};
+use adc_core::state::{AdcState, Claim, Class, Departure, Event, LinkId, Refusal, User};
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::super::events::{ToHub, ToWorker};
 use super::{Client, Hub};
-use crate::message::{Sid, is_hubs_to_say, without_tags};
-use crate::peer::Relayed;
-use crate::session::{Census, Login, Reach};
-use crate::state::{AdcState, Claim, Class, Departure, Event, LinkId, Refusal, User};
 
 /// Longest time that a login waits while the client's old session is held by a member that may have failed.
 const SUSPECT_MAX: Duration = Duration::from_secs(6);

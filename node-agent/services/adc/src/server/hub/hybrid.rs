@@ -1,4 +1,4 @@
-//! Validates the second IP address of this member's users (HBRI: see [`crate::session::Hybrid`]). The extra connection
+//! Validates the second IP address of this member's users (HBRI: see [`adc_core::session::Hybrid`]). The extra connection
 //! may arrive at any member, which then asks the user's member.
 
 use std::collections::BTreeMap;
@@ -6,6 +6,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use adc_core::message::Sid;
+use adc_core::peer::Proof;
+use adc_core::session::Unproved;
+use adc_core::state::{Event, LinkId};
 use data_encoding::BASE32_NOPAD;
 use replication::NodeId;
 use subtle::ConstantTimeEq as _;
@@ -19,10 +23,6 @@ use super::super::id_map::IdMap;
 use super::super::peer_client::PeerClient;
 use super::super::roster;
 use super::{Client, Hub};
-use crate::message::Sid;
-use crate::peer::Proof;
-use crate::session::Unproved;
-use crate::state::{Event, LinkId};
 
 /// Timeout for a user to validate its second address. AirDC++ gives up after 20 s.
 const PROOF_MAX: Duration = Duration::from_secs(60);

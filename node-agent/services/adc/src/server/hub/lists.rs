@@ -1,8 +1,8 @@
 //! Formats the lists that operators request in the chat: bans, mutes, accounts and logins.
 
-use crate::date::utc;
-use crate::session::bot::{List, ban_target};
-use crate::state::{Account, AdcState, Ban, BanTarget, Limits, folded};
+use adc_core::date::utc;
+use adc_core::session::bot::{List, ban_target};
+use adc_core::state::{Account, AdcState, Ban, BanTarget, Limits, folded};
 
 /// Maximum number of entries in one response.
 const LIST_LINES_MAX: usize = 100;

@@ -1,10 +1,10 @@
 //! Logs each login and departure, and keeps the retention of the login history as the options say.
 
+use adc_core::message::{Sid, fields, unescape};
+use adc_core::state::{Claim, Command, Departure};
 use tracing::info;
 
 use super::Hub;
-use crate::message::{Sid, fields, unescape};
-use crate::state::{Claim, Command, Departure};
 
 /// Logs a login at this member.
 pub(super) fn log_login(claim: &Claim) {

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use adc_core::message::Sid;
+use adc_core::peer::PeerRequest;
+use adc_core::state::{AdcState, Command, Event, Front, Limits, LinkId};
 use replication::{NodeId, Replica};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -13,9 +16,6 @@ use tracing::warn;
 
 use super::super::peer_client::PeerClient;
 use super::{Client, Hub};
-use crate::message::Sid;
-use crate::peer::PeerRequest;
-use crate::state::{AdcState, Command, Event, Front, Limits, LinkId};
 
 /// How often a front is pinged.
 const PING_EVERY: Duration = Duration::from_millis(200);
@@ -295,7 +295,7 @@ impl Hub {
         });
         for (link, sid) in &users {
             if !self.clients.contains_key(link) {
-                let departure = crate::state::Departure::Left;
+                let departure = adc_core::state::Departure::Left;
                 self.batcher.put(Event::Leave { sid: *sid, departure });
             }
         }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use adc_core::message::Sid;
+use adc_core::state::{ChatLine, Class, Departure, Effect, Event, LinkId, folded};
 use bytes::BytesMut;
 use replication::NodeId;
 
 use super::super::events::{Admitted, ToWorker};
 use super::super::{render, roster};
 use super::{Client, Hub};
-use crate::message::Sid;
-use crate::state::{ChatLine, Class, Departure, Effect, Event, LinkId, folded};
 
 /// Maximum number of effects (state changes) read at once. It bounds how long the replicated state stays locked.
 const EFFECTS_READ_MAX: usize = 4096;
@@ -205,7 +205,7 @@ impl Hub {
                         .replica
                         .local(|state| self.has_outdated_password(state, link, sid)) =>
                 {
-                    self.refuse(link, crate::state::Refusal::PasswordNeeded);
+                    self.refuse(link, adc_core::state::Refusal::PasswordNeeded);
                     let departure = Departure::Left;
                     self.batcher.put(Event::Leave { sid, departure });
                 }

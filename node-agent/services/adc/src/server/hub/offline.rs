@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use adc_core::message::{Cid, LineBuilder, Message, Sid, fields, unescape};
+use adc_core::peer::Relayed;
+use adc_core::session::Reach;
+
 use super::Hub;
-use crate::message::{Cid, LineBuilder, Message, Sid, fields, unescape};
-use crate::peer::Relayed;
-use crate::session::Reach;
 
 /// Maximum number of queued private messages at this member, and per user. A further message is dropped, and its sender
 /// is notified. Each message has at most `lineBytesMax` bytes, so by default the queue takes at most 16 MiB.

@@ -3,15 +3,15 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use adc_core::message::{Cid, Sid, fields, look_of};
+use adc_core::peer::{Guess, PeerRequest};
+use adc_core::session::Barred;
+use adc_core::state::{BanTarget, Command, LinkId, Order, folded, is_reference};
 use tokio::time::Instant;
 
 use super::super::events::ToWorker;
 use super::Hub;
 use super::throttle::Prompt;
-use crate::message::{Cid, Sid, fields, look_of};
-use crate::peer::{Guess, PeerRequest};
-use crate::session::Barred;
-use crate::state::{BanTarget, Command, LinkId, Order, folded, is_reference};
 
 /// The name under which the audit log lists the hub's own orders.
 const BY_HUB: &str = "the hub";

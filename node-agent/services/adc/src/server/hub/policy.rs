@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 
+use adc_core::message::{LineBuilder, Sid};
+use adc_core::session::screening::{Author, Screened, needs};
+use adc_core::session::{Login, Reach};
+use adc_core::state::{Class, LinkId, Mute, folded};
+
 use super::super::events::{Plain, ToWorker};
 use super::Hub;
-use crate::message::{LineBuilder, Sid};
-use crate::session::screening::{Author, Screened, needs};
-use crate::session::{Login, Reach};
-use crate::state::{Class, LinkId, Mute, folded};
 
 /// Maximum number of unanswered requests for an upload that a member remembers. Clients answer within a round trip.
 const UPLOADS_MAX: usize = 1024;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use adc_core::message::{LineBuilder, Sid};
+use adc_core::state::LinkId;
 use tokio::time::Instant;
 
 use super::super::events::ToWorker;
 use super::super::render;
 use super::Hub;
-use crate::message::{LineBuilder, Sid};
-use crate::state::LinkId;
 
 /// A member is cut off once it has had no contact with a leader, or as the leader with a quorum, for this long.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(1);

@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use adc_core::message::Sid;
+use adc_core::state::{Account, AdcState, Class, Departure, Event, LinkId, SealedPassword};
+use adc_core::vault::Vault;
+
 use super::super::id_map::IdMap;
 use super::{Client, Hub};
-use crate::message::Sid;
-use crate::state::{Account, AdcState, Class, Departure, Event, LinkId, SealedPassword};
-use crate::vault::Vault;
 
 /// The message that a user gets before it is disconnected.
 const LOST: &str = "Your account was changed: please log in again.";

@@ -1,11 +1,12 @@
 //! Handles clients that reconnect while their old connection still looks alive, as after a network outage or a suspend.
 //! A client that proves its CID resumes its session at once, with nick and SID. The old connection is closed.
 
+use adc_core::message::{LineBuilder, Sid};
+use adc_core::peer::PeerRequest;
+use adc_core::state::{AdcState, Claim, Class, Event, LinkId, folded};
+
 use super::super::events::ToWorker;
 use super::{Client, Hub};
-use crate::message::{LineBuilder, Sid};
-use crate::peer::PeerRequest;
-use crate::state::{AdcState, Claim, Class, Event, LinkId, folded};
 
 /// The message for the old connection, in case it is still alive.
 const REPLACED: &str = "You are connected again from elsewhere";

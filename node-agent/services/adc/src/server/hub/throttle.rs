@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
+use adc_core::message::Cid;
+use adc_core::peer::Guess;
+use adc_core::state::{LinkId, SealedPassword};
 use tokio::time::Instant;
-
-use crate::message::Cid;
-use crate::peer::Guess;
-use crate::state::{LinkId, SealedPassword};
 
 /// Number of wrong passwords that cause no delay, since users mistype.
 const FREE: u32 = 3;

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use adc_core::state::{Departure, Event, LinkId};
 use replication::Leadership;
 use tokio::sync::oneshot;
 use tracing::info;
@@ -9,7 +10,6 @@ use tracing::info;
 use super::super::events::ToWorker;
 use super::super::render;
 use super::{Client, Hub};
-use crate::state::{Departure, Event, LinkId};
 
 /// The group's virtual IPs, and the progress of vacating them.
 #[derive(Debug, Default)]

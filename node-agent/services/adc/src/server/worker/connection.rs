@@ -7,20 +7,22 @@ use std::io;
 use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 
+use adc_core::message::{
+    LineReader, ProxyHeader, Sid, feature_list, proxy_header, swap_shared_sids, swap_sids,
+};
+use adc_core::peer::Proof;
+use adc_core::session::{Input, Origin, Output, Reach, Session, selects_among};
+use adc_core::state::{Event, LinkId};
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::Admitted;
 use super::socket::{self, Readiness, Sockets};
 use super::wire::Wire;
-use crate::message::{LineReader, ProxyHeader, Sid, feature_list, proxy_header, swap_shared_sids, swap_sids};
-use crate::peer::Proof;
 use crate::server::Tls;
 use crate::server::accept::{Accepted, Open};
 use crate::server::events::{Plain, ToHub};
 use crate::server::settings::{Rules, WorkerShared};
-use crate::session::{Input, Origin, Output, Reach, Session, selects_among};
-use crate::state::{Event, LinkId};
 
 /// How long a closing connection is still read from. Closing a socket with unread bytes sends a TCP reset, which would
 /// discard the last lines in flight.
@@ -88,7 +90,7 @@ impl Connection {
 
     pub(super) fn open(accepted: Accepted, common: &WorkerShared, sockets: &Sockets) -> io::Result<Self> {
         let (link, address) = (accepted.link, accepted.address);
-        front::prepare_connection(&accepted.stream, common.rules.keep_alive)?;
+        net::front::prepare_connection(&accepted.stream, common.rules.keep_alive)?;
         sockets.add(link, &accepted.stream)?;
         let now = Instant::now();
         let mut session = Session::new(common.settings.clone(), Origin { address });

@@ -6,14 +6,13 @@ use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use adc_core::state::LinkId;
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
 use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-
-use crate::state::LinkId;
 
 /// Maximum number of bytes that are read from one connection before others have their turn.
 const READ_BYTES: usize = 16 << 10;

@@ -1,6 +1,6 @@
 //! Tests of the Rust client against whole groups in this process.
 
-#[path = "../../../tests/support/mod.rs"]
+#[path = "../../../server/tests/support/mod.rs"]
 mod support;
 
 mod locks;

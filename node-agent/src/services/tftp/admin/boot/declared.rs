@@ -6,18 +6,18 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_server::files::FileError;
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use member::admin::files::FileError;
 use operator_api::admin::boot::{
     AttachedFile, BootProfile, DeclaredFile, DeclaredProfile, FILES_CHANGED, Marked, ProfileProgress,
 };
 use parking_lot::Mutex;
-use tftp::boot::content::{Content, HEAD_BYTES};
-use tftp::boot::inventory::{Change, Declared, Profile, is_name_character};
-use tftp::boot::{Platform, ProfileName};
-use tftp::state::{ContentHash, TftpState};
+use tftp_core::state::{ContentHash, TftpState};
+use tftp_server::boot::content::{Content, HEAD_BYTES};
+use tftp_server::boot::inventory::{Change, Declared, Profile, is_name_character};
+use tftp_server::boot::{Platform, ProfileName};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 

@@ -3,17 +3,17 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
-use admin_server::files::FileError;
+use member::admin::files::FileError;
 use operator_api::admin::boot::{
     self as api, BootProfile, DIGEST_BYTES_MAX, DeviceAction, DeviceEdit, OnTerms,
 };
-use tftp::boot::inventory::{
+use tftp_core::state::ContentHash;
+use tftp_server::boot::inventory::{
     Action, Attachment, DeclaredDevice, DeviceName, Edit, Loader, PROFILE_SCRIPT, Profile, Start, Target,
     Terms, is_name_character,
 };
-use tftp::boot::script::{self, Cmdline, ONCE_SCRIPT};
-use tftp::boot::{Device, Mac, variables};
-use tftp::state::ContentHash;
+use tftp_server::boot::script::{self, Cmdline, ONCE_SCRIPT};
+use tftp_server::boot::{Device, Mac, variables};
 
 /// Maximum number of a profile's attached files.
 const FILES_MAX: usize = 1024;

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use operator_api::admin::boot::{
     AttachedFile, BootAssignment, BootDevice, BootProfile, BootStage, Declaration,
 };
-use tftp::boot::inventory::{
+use tftp_core::state::TftpState;
+use tftp_server::boot::history::History;
+use tftp_server::boot::inventory::{
     Assignment, Choice, DeviceName, DeviceRecord, Hold, Inventory, Loader, Origin, Profile, Start, Target,
 };
-use tftp::boot::stage::{self, Stage};
-use tftp::boot::{Device, Identity, Mac, identity_in};
-use tftp::history::History;
-use tftp::state::TftpState;
+use tftp_server::boot::stage::{self, Stage};
+use tftp_server::boot::{Device, Identity, Mac, identity_in};
 
 /// The stage of the latest boot through each network card.
 #[derive(Default)]

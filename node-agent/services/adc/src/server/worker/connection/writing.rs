@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::Shutdown;
 
+use adc_core::message::{LineBuilder, Sid};
+use adc_core::state::Departure;
 use bytes::{Buf as _, Bytes};
 use tokio::time::Instant;
 
 use super::super::socket;
 use super::Connection;
-use crate::message::{LineBuilder, Sid};
 use crate::server::events::ToHub;
-use crate::state::Departure;
 
 /// Capacity, in chunks, that the queue of an idle connection keeps.
 const QUEUE_KEPT: usize = 4;

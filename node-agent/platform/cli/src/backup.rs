@@ -1,0 +1,157 @@
+//! `quorate-agent backup`: takes, lists and removes backups.
+
+use std::io::{IsTerminal, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context;
+use backup::{Archive, ArchiveArgs, CreateArgs};
+use operator_api::ServiceKind;
+use operator_api::admin::RecordBackup;
+
+use crate::output;
+use crate::target::Target;
+
+/// The arguments of `quorate-agent backup`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    target: Target,
+    /// The file to write. It appears once it is complete and verified. A TFTP group needs an --archive instead.
+    #[arg(
+        value_name = "FILE",
+        required_unless_present_any = ["archive", "max_age"],
+        // clap drops `requires = "archive"` beside a file, which would then be written without encryption.
+        conflicts_with_all = ["archive", "archive_key", "list", "remove"]
+    )]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    archive: ArchiveArgs,
+    #[command(flatten)]
+    create: CreateArgs,
+    /// List the archive's backups by group, oldest first, instead of taking a backup. Also `backup ls`.
+    #[arg(long, requires = "archive")]
+    list: bool,
+    /// With --list: print one line of JSON for each backup.
+    #[arg(long, requires = "list")]
+    json: bool,
+    /// Remove this backup from the archive instead of taking a backup. Also `backup rm NAME`.
+    #[arg(long, value_name = "NAME", requires = "archive", conflicts_with = "list")]
+    remove: Option<String>,
+    /// Also write a JSON report of less than 4,096 bytes to this file.
+    #[arg(long, value_name = "FILE", requires = "archive")]
+    report: Option<PathBuf>,
+    /// From now on, report the group as degraded when its last backup is older than this, such as `26h`. `0` turns that
+    /// off. Without a FILE or an --archive, the command only sets this limit.
+    #[arg(long, value_name = "DURATION", value_parser = base::parse::duration, conflicts_with_all = ["list", "remove"])]
+    max_age: Option<Duration>,
+}
+
+impl Args {
+    async fn service(&self) -> anyhow::Result<ServiceKind> {
+        let service = self.target.service_or(ServiceKind::Kv).await?;
+        // A scheduled job would put a restored drill into the original's archive, as its successor.
+        if self.target.admin().is_none() && self.target.dir().is_none() {
+            crate::group::expect_no_local_rival(service)?;
+        }
+        Ok(service)
+    }
+}
+
+/// Runs the command.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    // Set the limit first, so that the group also notices backups that never succeed.
+    let limit_set = match args.max_age {
+        Some(_) => record(&args, false).await.context("setting --max-age"),
+        None => Ok(()),
+    };
+    if args.file.is_none() && args.archive.config().is_none() {
+        return limit_set;
+    }
+    execute(&args).await?;
+    if args.list || args.remove.is_some() {
+        return Ok(());
+    }
+    // The backup is good without the record, which matters only to a caller that monitors its age.
+    let recorded = record(&args, true)
+        .await
+        .context("the backup is complete, but the group has not recorded that");
+    if args.max_age.is_some() { recorded } else { Ok(()) }
+}
+
+/// A private directory for what is downloaded from an archive.
+pub(crate) fn scratch() -> anyhow::Result<tempfile::TempDir> {
+    tempfile::tempdir()
+        .or_else(|error| tempfile::tempdir_in(crate::group::POD_VOLUME).map_err(|_| error))
+        .context("creating a temporary directory; TMPDIR says where")
+}
+
+/// Tells the first member that responds. The others copy its record.
+async fn record(args: &Args, is_complete: bool) -> anyhow::Result<()> {
+    let body = RecordBackup {
+        is_complete,
+        max_age_seconds: args.max_age.map(|age| age.as_secs()),
+    };
+    let clients = args.target.leader(args.service().await?)?.clients();
+    anyhow::ensure!(!clients.is_empty(), "the group has no members");
+    futures::future::select_ok(clients.iter().map(|client| Box::pin(client.record_backup(&body)))).await?;
+    Ok(())
+}
+
+async fn execute(args: &Args) -> anyhow::Result<()> {
+    if let Some(config) = args.archive.config() {
+        if args.list
+            && let Err(why) = backup::expect_directory(&config.place)
+        {
+            writeln!(output::stderr(), "quorate-agent: warning: {why}")?;
+        }
+        return in_archive(args, &Archive::open(&config)?).await;
+    }
+    let file = args.file.as_ref().context("name a file, or an --archive")?;
+    // Scripts may name any file.
+    anyhow::ensure!(
+        !(std::io::stdin().is_terminal() && ["ls", "list"].iter().any(|verb| file.as_os_str() == *verb)),
+        "this would write a backup to the file {0}: list backups with --archive PLACE --list, or name ./{0}",
+        file.display()
+    );
+    let service = args.service().await?;
+    backup::check_file_target(service, file)?;
+    let (header, size) = backup::save_to_file(&args.target.leader(service)?, file).await?;
+    writeln!(output::stdout(), "{}, {size} bytes", backup::describe(&header))?;
+    writeln!(
+        output::stderr(),
+        "quorate-agent: wrote {}",
+        std::path::absolute(file)?.display()
+    )?;
+    Ok(())
+}
+
+async fn in_archive(args: &Args, archive: &Archive) -> anyhow::Result<()> {
+    let mut out = output::stdout();
+    if args.list {
+        return backup::print_list(archive, args.json).await;
+    }
+    if let Some(name) = &args.remove {
+        let name = backup::remove(archive, name).await?;
+        writeln!(out, "{name} is removed")?;
+        return Ok(());
+    }
+    let done =
+        backup::save_to_archive(&args.target.leader(args.service().await?)?, archive, &args.create).await?;
+    if let Some(file) = &args.report {
+        std::fs::write(file, serde_json::to_vec(&done)?)
+            .with_context(|| format!("writing {}", file.display()))?;
+    }
+    writeln!(
+        out,
+        "{}: log index {}, {} bytes",
+        done.name, done.index, done.bytes
+    )?;
+    for name in &done.removed {
+        writeln!(out, "{name} is removed")?;
+    }
+    if let more @ 1.. = done.removed_count - done.removed.len() {
+        writeln!(out, "{more} more backups were removed")?;
+    }
+    Ok(())
+}

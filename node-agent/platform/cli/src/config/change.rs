@@ -1,0 +1,224 @@
+//! Shows what a change of the configuration will do, asks at a terminal, commits it, and waits for the members.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError};
+use anyhow::{Context as _, ensure};
+use base::printable;
+use futures::future::join_all;
+use member::config::effects;
+use operator_api::admin::config::{
+    ApplyConfig, ConfigApplied, ConfigEdited, ConfigShown, EditConfig, OptionChange, Writer,
+};
+use operator_api::config::group::{FILE_OPTIONS, GroupConfig};
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::{newest, warn};
+use crate::{listing, output};
+
+/// How long `apply` waits for the members to put a version into force, and how often it asks them.
+const ROLLOUT_WAIT: Duration = Duration::from_secs(3);
+const ROLLOUT_POLL: Duration = Duration::from_millis(20);
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Terms {
+    /// Change nothing unless the group's configuration has this version.
+    #[arg(long, value_name = "VERSION")]
+    if_version: Option<u64>,
+    /// A note for `history`.
+    #[arg(long, short = 'm', value_name = "TEXT")]
+    comment: Option<String>,
+    /// Do not ask before a change that removes or opens something.
+    #[arg(long, short)]
+    yes: bool,
+    /// Roll the change back after this time, such as 60s, unless `config confirm` has run.
+    #[arg(long = "try", value_name = "DURATION", value_parser = base::parse::duration)]
+    try_for: Option<Duration>,
+}
+
+/// What an edit would do.
+pub(super) async fn preview(member: AdminClient, mut edit: EditConfig) -> Result<ConfigEdited, ClientError> {
+    edit.dry_run = true;
+    member.edit_config(&edit).await
+}
+
+fn replacement(current: &ConfigShown, wanted: &GroupConfig) -> ConfigEdited {
+    let (mut wanted, mut preview) = (wanted.clone(), ConfigEdited::default());
+    for (option, text) in current
+        .config
+        .files
+        .iter()
+        .filter(|(option, _)| wanted.options.contains_key(*option))
+    {
+        wanted.files.entry(option.clone()).or_insert_with(|| text.clone());
+    }
+    (preview.version, preview.changes) = (current.version, OptionChange::between(&current.config, &wanted));
+    preview.effects = effects(&current.config, &wanted, &|_| None);
+    preview
+}
+
+pub(super) fn lines(change: &OptionChange) -> String {
+    let shown = |value: &Option<Value>| match value {
+        Some(Value::String(file)) if FILE_OPTIONS.contains(&change.option.as_str()) => printable(file),
+        Some(value) => printable(&value.to_string()),
+        None => "(default)".to_owned(),
+    };
+    format!(
+        "- {0}: {1}\n+ {0}: {2}\n",
+        change.option,
+        shown(&change.from),
+        shown(&change.to)
+    )
+}
+
+pub(super) fn explain(preview: &ConfigEdited) -> std::io::Result<()> {
+    if !preview.kept.is_empty() {
+        let kept = Vec::from_iter(preview.kept.keys().map(|option| printable(option))).join(", ");
+        let writers = Writer::list(&preview.kept.values().flatten().copied().collect());
+        writeln!(
+            output::stderr(),
+            "note: this keeps {kept}, from {writers}: set an option to null to reset it"
+        )?;
+    }
+    warn(&Vec::from_iter(
+        preview
+            .effects
+            .iter()
+            .map(|effect| format!("this {}", printable(effect))),
+    ))
+}
+
+/// Explains a change. Returns whether a person has confirmed it, and fails if the person declines.
+fn confirm(preview: &ConfigEdited, yes: bool) -> anyhow::Result<bool> {
+    explain(preview)?;
+    let asks = !yes && !preview.effects.is_empty() && output::is_interactive();
+    if asks {
+        ensure!(output::agrees("Continue?")?, "nothing was changed");
+    }
+    Ok(asks)
+}
+
+pub(super) async fn apply(group: &Leader, mut edit: EditConfig, terms: &Terms) -> anyhow::Result<String> {
+    let preview = group.read(|client| preview(client, edit.clone())).await?;
+    let confirmed = confirm(&preview, terms.yes)?.then_some(preview.version);
+    edit.if_version = terms.if_version.or(edit.if_version).or(confirmed);
+    edit.comment = terms.comment.clone().unwrap_or(edit.comment);
+    edit.try_seconds = terms
+        .try_for
+        .map(|time| time.as_secs().try_into())
+        .transpose()
+        .context("--try is too long")?;
+    let edit = &edit;
+    let edited = group
+        .ask(|client, _| async move { client.edit_config(edit).await })
+        .await?;
+    let changed = Vec::from_iter(edited.changes.into_iter().map(|change| change.option));
+    let tried = edit.try_seconds.filter(|_| !changed.is_empty());
+    let mut text = rolled_out(
+        group,
+        ConfigApplied {
+            version: edited.version,
+            is_new: edited.is_new,
+            changed,
+        },
+    )
+    .await;
+    text.extend(tried.map(|seconds| {
+        format!("run `quorate-agent config confirm` within {seconds} s, or the group rolls it back\n")
+    }));
+    Ok(text)
+}
+
+pub(super) async fn rollback(group: &Leader, version: Option<u64>, yes: bool) -> anyhow::Result<String> {
+    let history = group
+        .read(|client| async move { client.config_history().await })
+        .await?;
+    let current = history
+        .last()
+        .context("the group has no configuration to roll back: its members run from their own files")?
+        .version;
+    let last_change = history.iter().rfind(|revision| !revision.changed.is_empty());
+    let version =
+        version.unwrap_or_else(|| last_change.map_or(1.max(current - 1), |revision| revision.version - 1));
+    let (wanted, _) = newest(group, Some(version)).await?;
+    // The current version may be unreadable, which is a reason to roll back.
+    if let Ok((current, _)) = newest(group, None).await {
+        let mut preview = replacement(&current, &wanted.config);
+        for option in ["service.tokensFile", "service.usersFile"] {
+            if wanted.config.files.contains_key(option)
+                && wanted.config.files.get(option) != current.config.files.get(option)
+            {
+                preview.effects.push(format!(
+                    "restores an earlier {option}, which may hold revoked credentials"
+                ));
+            }
+        }
+        confirm(&preview, yes)?;
+    }
+    let request = &ApplyConfig {
+        config: (!wanted.is_from_files).then_some(wanted.config),
+        if_version: Some(current),
+        comment: format!("rollback to version {version}"),
+    };
+    let applied = group
+        .ask(|client, _| async move { client.apply_config(request).await })
+        .await?;
+    Ok(rolled_out(group, applied).await)
+}
+
+/// Waits for the members, and describes the outcome.
+async fn rolled_out(
+    group: &Leader,
+    ConfigApplied {
+        version,
+        is_new,
+        changed,
+    }: ConfigApplied,
+) -> String {
+    let mut text = match (is_new, changed.is_empty()) {
+        (false, _) => format!("version {version} is unchanged\n"),
+        (true, true) => format!("version {version} is committed, with the options that the leader had\n"),
+        (true, false) => format!(
+            "version {version} is committed, and changes {}\n",
+            changed.join(", ")
+        ),
+    };
+    let members = listing::all_members(group).await.into_iter();
+    let deadline = Instant::now() + ROLLOUT_WAIT;
+    for line in join_all(members.map(|(client, _)| await_member(client, version, deadline))).await {
+        text += &line.map_or_else(String::new, |line| format!("{}\n", printable(&line)));
+    }
+    text
+}
+
+/// Waits until a member runs `version`. Returns a line for the administrator, unless all of it is in force there.
+async fn await_member(client: AdminClient, version: u64, deadline: Instant) -> Option<String> {
+    loop {
+        let Ok(status) = client.status().await else {
+            return Some(format!(
+                "the member at {} does not respond: it gets the change when it returns",
+                client.address()
+            ));
+        };
+        let (name, detail) = (status.name, status.detail?);
+        match detail.config.filter(|config| config.version >= version) {
+            Some(config) if config.needs_restart.is_empty() => return None,
+            Some(config) => {
+                return Some(format!(
+                    "restart {name} to put {} into force",
+                    config.needs_restart.join(", ")
+                ));
+            }
+            None if Instant::now() >= deadline => {
+                let why = detail
+                    .alarm
+                    .map_or_else(String::new, |alarm| format!(": {alarm}"));
+                return Some(format!("{name} does not run this version yet{why}"));
+            }
+            None => sleep(ROLLOUT_POLL).await,
+        }
+    }
+}

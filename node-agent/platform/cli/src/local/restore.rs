@@ -1,0 +1,137 @@
+//! `quorate-agent restore`: verifies a backup, restores it on trial, or starts a local group from it.
+
+pub mod command;
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use backup::{BackupSelection, Exceptions, Purpose};
+use replication::Backup;
+
+use crate::local::directory::Directory;
+use crate::local::trial;
+use crate::output;
+
+/// The arguments of `quorate-agent restore`.
+#[derive(Debug, clap::Args)]
+pub struct RestoreArgs {
+    /// A file from `quorate-agent backup`, or an etcd snapshot from `etcdctl snapshot save`.
+    #[arg(
+        value_name = "FILE",
+        required_unless_present = "archive",
+        conflicts_with_all = ["archive", "backup", "before", "to", "credentials_of_moment", "skip_files"]
+    )]
+    file: Option<PathBuf>,
+    #[command(flatten, next_help_heading = "Restore from an archive")]
+    archived: BackupSelection,
+    #[command(flatten)]
+    exceptions: Exceptions,
+    /// Only verify the whole backup, including all files of a TFTP group, and describe it.
+    #[arg(long, help_heading = VERIFY_HEADING)]
+    check: bool,
+    /// Test the restore: bootstrap a temporary group from the backup, wait until it serves, and remove it.
+    #[arg(long, conflicts_with = "check", help_heading = VERIFY_HEADING)]
+    trial: bool,
+    /// Leave out the users and roles of an etcd snapshot. Without a tokens file, every client may then read and write every
+    /// key.
+    #[arg(long, conflicts_with = "archive", help_heading = None)]
+    drop_users: bool,
+    #[command(flatten, next_help_heading = "The restored group")]
+    local: crate::local::Args,
+}
+
+const VERIFY_HEADING: &str = "Verify instead of restoring";
+
+/// Runs the command. Without `--check` or `--trial`, the restored group runs until Ctrl-C.
+pub async fn run(args: RestoreArgs) -> anyhow::Result<()> {
+    run_with(args, &|_| Ok(())).await
+}
+
+/// A further test of a backup, for `--check` and `--trial`.
+pub type Verify<'a> = &'a (dyn Fn(&Backup) -> anyhow::Result<()> + Sync);
+
+/// Like [`run`], with a further test.
+pub async fn run_with(args: RestoreArgs, verify: Verify<'_>) -> anyhow::Result<()> {
+    if let (Some(file), false) = (args.file.clone(), args.drop_users) {
+        let backup = backup::load(&file)?;
+        backup::verify_contents_beside(&backup, &file).await?;
+        writeln!(output::stderr(), "quorate-agent: {}", backup::CREDENTIALS_OF_FILE)?;
+        return restore_from(args, backup, file, verify).await;
+    }
+    // Download below --dir: a TFTP group's files may be large, and that disk must have room for them anyway.
+    // The folder is removed afterwards, so its name must be a new one.
+    let name = format!("restored-{}", uuid::Uuid::new_v4().simple());
+    let directory = Directory::open(args.local.dir.as_ref().map(|dir| dir.join(name)).as_deref())?;
+    let file = directory.path().join("backup");
+    let outcome = async {
+        match &args.file {
+            Some(snapshot) => backup::convert_etcd_snapshot(snapshot, &file)?,
+            None => crate::progress::shown(fetch(&args, &file)).await?,
+        }
+        restore_from(args, backup::load(&file)?, file, verify).await
+    };
+    let outcome = outcome.await;
+    directory.remove().and(outcome)
+}
+
+async fn fetch(args: &RestoreArgs, file: &Path) -> anyhow::Result<()> {
+    let mut selection = args
+        .archived
+        .selection()
+        .context("name a file, or an --archive")?;
+    selection.exceptions = args.exceptions.clone();
+    backup::expect_directory(&selection.from.archive.place)?;
+    let purpose = match (args.check, args.trial) {
+        (true, _) => Purpose::Check,
+        (_, true) => Purpose::Trial,
+        _ => Purpose::Restore,
+    };
+    if let Some(name) = selection.fetch(file, purpose).await? {
+        writeln!(output::stderr(), "quorate-agent: read the backup {name}").ok();
+    }
+    Ok(())
+}
+
+async fn restore_from(
+    mut args: RestoreArgs,
+    backup: Backup,
+    file: PathBuf,
+    verify: Verify<'_>,
+) -> anyhow::Result<()> {
+    let service = backup::service_of(&backup.header)?;
+    crate::services::require(service)?;
+    if args.check {
+        backup::verify_state(service, &backup).context("decoding the backup's state")?;
+    }
+    if args.check || args.trial {
+        verify(&backup)?;
+    }
+    writeln!(output::stdout(), "{}", backup::describe(&backup.header))?;
+    if args.check
+        && let Some(users) = backup::describe_users(service, &backup)?
+    {
+        writeln!(output::stdout(), "{users}")?;
+    }
+    // Free the memory of a converted etcd snapshot: the group may run for days.
+    drop(backup);
+    if args.check {
+        return Ok(());
+    }
+    if args.trial {
+        trial::trial(&file, service).await?;
+        writeln!(
+            output::stdout(),
+            "the test restore succeeded: a temporary group was restored from it, served, and was removed"
+        )?;
+        return Ok(());
+    }
+    if args.local.restore.is_some() {
+        bail!("`restore` already takes the backup as FILE or --archive: remove --restore");
+    }
+    if args.local.services.iter().any(|named| *named != service) {
+        bail!("the backup belongs to a {service} group: remove the other services from the command line");
+    }
+    (args.local.services, args.local.restore) = (vec![service], Some(file));
+    crate::local::run(args.local).await
+}

@@ -1,0 +1,83 @@
+//! Reads the versions of the group's configuration.
+
+use anyhow::Context;
+use operator_api::admin::config::{ConfigRevision, ConfigShown, Origins};
+use operator_api::config::group::GroupConfig;
+use replication::ConfigVersion;
+
+use crate::config::effective::Effective;
+use crate::config::live::LiveConfig;
+use crate::config::version::Version;
+use crate::config::writers::Writers;
+
+impl LiveConfig {
+    /// The newest version that this member has, or the one given. Blocks while it reads the member's own files.
+    pub fn shown(&self, version: Option<u64>) -> anyhow::Result<ConfigShown> {
+        let version = version.unwrap_or_else(|| self.node().config().borrow().version());
+        let stored = self.version(version)?;
+        Ok(ConfigShown {
+            version,
+            is_from_files: stored.config.is_none(),
+            config: self.or_own_files(&stored)?.0,
+        })
+    }
+
+    /// The writers of the options that [`Self::shown`] returns.
+    pub fn origins(&self, version: Option<u64>) -> anyhow::Result<Origins> {
+        let version = version.unwrap_or_else(|| self.node().config().borrow().version());
+        let (config, writers) = self.or_own_files(&self.version(version)?)?;
+        Ok(writers.origins(&config))
+    }
+
+    /// The versions that this member keeps, oldest first.
+    pub fn history(&self) -> Vec<ConfigRevision> {
+        let history = self.0.node.config().borrow().clone();
+        let revision = |stored: &ConfigVersion| {
+            let (comment, changed) = match self.open(stored) {
+                Ok(version) => (version.comment, version.changed),
+                Err(_) => ("(cannot be decrypted)".to_owned(), Vec::new()),
+            };
+            ConfigRevision {
+                version: stored.version,
+                unix_ms: stored.unix_ms,
+                comment,
+                changed,
+            }
+        };
+        history
+            .versions()
+            .iter()
+            .filter(|stored| stored.version > 0)
+            .map(revision)
+            .collect()
+    }
+
+    /// Decrypts a version. Version 0 has no options.
+    pub(super) fn version(&self, number: u64) -> anyhow::Result<Version> {
+        if number == 0 {
+            return Ok(Version::default());
+        }
+        let history = self.node().config().borrow().clone();
+        let stored = history.versions().iter().rfind(|stored| stored.version == number).with_context(|| {
+            format!("version {number} is not in the history: `quorate-agent config history` lists the versions that are kept")
+        })?;
+        self.open(stored)
+            .with_context(|| format!("version {number} cannot be read"))
+    }
+
+    /// The options of a version, or those of this member's files if it has none.
+    pub(super) fn or_own_files(&self, version: &Version) -> anyhow::Result<(GroupConfig, Writers)> {
+        if let Some(config) = &version.config {
+            return Ok((config.clone(), version.writers.clone()));
+        }
+        let config = self.own_files(false)?;
+        let writers = Writers::of_files(&config, &self.0.flags);
+        Ok((config, writers))
+    }
+
+    /// The group's options in this member's own file, with the content of the files that they name.
+    pub(super) fn own_files(&self, is_managed: bool) -> anyhow::Result<GroupConfig> {
+        let own = self.0.own.borrow().clone();
+        Effective::own((*own).clone()).exported(is_managed)
+    }
+}

@@ -1,0 +1,172 @@
+//! Reads the member's own files for `merge.rs`, and keeps their baseline in the data directory.
+
+use std::sync::Arc;
+
+use base::atomic::Fsync;
+use base::{Settled, StateFile};
+use operator_api::MemberConfig;
+use operator_api::admin::config::{EditConfig, Writer};
+use operator_api::config::Deployment;
+use operator_api::config::group::GroupConfig;
+use replication::{CONFIG_VERSIONS_MAX, Feature, NoRules};
+use tokio::time::Instant;
+
+use crate::config::credentials::revives;
+use crate::config::effective::{Part, Reading, read_own_files};
+use crate::config::effects::restricts_access;
+use crate::config::live::LiveConfig;
+use crate::config::merge::{Digests, Edit, Facts, OwnFiles, PER_MACHINE, compare, shared_digests};
+use crate::config::protections::{CRL, of_machine, revoked};
+use crate::config::version::Version;
+
+const BASELINE_FILE: &str = "config-baseline.json";
+
+impl LiveConfig {
+    /// How this member's files differ from the group's configuration.
+    pub fn compared(&self) -> Arc<OwnFiles> {
+        self.0.state.borrow().own_files.clone()
+    }
+
+    /// The request that commits one of the edits in `files`.
+    pub fn request_for(&self, files: &OwnFiles, edit: &Edit) -> EditConfig {
+        let mut request = EditConfig::default();
+        request.config = edit.values.clone();
+        (request.writer, request.if_version) = (Writer::File, Some(files.version));
+        (request.named, request.flags) = (edit.options.clone(), self.0.flags.clone());
+        request.keeps_rules = edit.keeps_rules;
+        request.comment = format!("the files of {}", self.own().name);
+        request
+    }
+
+    /// Whether a starting member should wait for its edits: they restrict access, need no other member's consent, or
+    /// may adapt a restored group to its new site.
+    pub(super) fn has_urgent_edits(&self) -> bool {
+        let awaits_all = self.is_new()
+            || self.own().deployment() == Deployment::Local
+            || self.node().status().members.len() <= 1;
+        let files = self.compared();
+        let mut edited = files
+            .found
+            .edits
+            .iter()
+            .filter(|edit| edit.held.is_none())
+            .flat_map(|edit| &edit.options);
+        edited.any(|option| awaits_all || restricts_access(&files.config.only(option)))
+    }
+
+    /// Whether an option such as `tokensFile` has just been added. If that file is unusable, a start from the stored
+    /// options would leave open what the administrator means to close.
+    pub(super) fn names_new_file(&self, version: &Version) -> bool {
+        let files = self.compared();
+        files.config.file_options().any(|(option, _)| {
+            !files.found.baseline.contains_key(option)
+                && version
+                    .config
+                    .as_ref()
+                    .is_some_and(|stored| !stored.options.contains_key(option))
+        })
+    }
+
+    /// Compares the member's own files with a version. Blocks.
+    pub(super) fn compare_own_files(&self, number: u64, version: &Version) {
+        let (own, last) = (self.own(), self.compared());
+        if own.deployment() == Deployment::Pod || self.0.part != Part::Member {
+            return;
+        }
+        let mut files = OwnFiles::default();
+        match &version.config {
+            Some(group) if group.is_managed => {}
+            Some(group) => {
+                let file = StateFile::new(&own.data_dir, BASELINE_FILE);
+                let (config, unreadable) = self.settled_files(&own);
+                let before = (last.version > 0).then(|| last.found.baseline.clone());
+                let before = before.or_else(|| stored_baseline(&file));
+                let written = self.0.state.borrow().written.clone();
+                let facts = Facts {
+                    own: &config,
+                    written: &written,
+                    is_complete: own.deployment() == Deployment::Machine && written["service"].is_object(),
+                    is_local: own.deployment() == Deployment::Local,
+                    unreadable: &unreadable,
+                    group,
+                    writers: &version.writers,
+                    tried: &self.tried_options(version),
+                    revives: &|option| self.is_outdated(option, &config, group),
+                    digest: &|text| self.keys().digest(text),
+                };
+                files.found = compare(before.clone(), &facts);
+                if before.as_ref() != Some(&files.found.baseline)
+                    && let Err(error) = file.write(&files.found.baseline, Fsync::Yes)
+                {
+                    tracing::warn!(%error, "cannot record the state of the configuration file");
+                }
+                (files.config, files.version) = (config, number);
+                let mut protections = of_machine(&own, &version.required);
+                let revocations = self.0.state.borrow().revocations;
+                // A member that is starting has not loaded its lists yet, and has no vote.
+                let is_known = revocations.is_some() || !protections.contains(CRL);
+                protections.extend(revocations.map(revoked));
+                files.protections = is_known.then(|| [protections, version.required.clone()]);
+            }
+            None => files.running = self.running_digests(),
+        }
+        self.0
+            .state
+            .send_modify(|state| state.own_files = Arc::new(files));
+    }
+
+    /// Reads the member's files. A start or a reload says that they are complete; a later change must have settled.
+    fn settled_files(&self, own: &Arc<MemberConfig>) -> Reading {
+        let reading = read_own_files(own);
+        let mut last = self.0.polled.lock();
+        last.take_if(|(loaded, _)| !Arc::ptr_eq(loaded, own));
+        let (_, files) = last.get_or_insert_with(|| (own.clone(), Settled::new(reading.clone())));
+        files.after(reading, Instant::now()).clone()
+    }
+
+    /// Whether `option` in the `own` files [`revives`] a credential, as on a machine that was rebuilt from an old image.
+    fn is_outdated(&self, option: &str, own: &GroupConfig, group: &GroupConfig) -> bool {
+        let history = self.node().config().borrow().versions().to_vec();
+        let mut earlier = history
+            .iter()
+            .filter_map(|version| self.open(version).ok()?.config);
+        // A version that the group has forgotten may have had any of them.
+        let has_forgotten = history
+            .last()
+            .is_some_and(|newest| newest.version > CONFIG_VERSIONS_MAX as u64);
+        revives(option, own, group, own)
+            && (has_forgotten || earlier.any(|earlier| revives(option, own, group, &earlier)))
+    }
+
+    fn running_digests(&self) -> Option<Digests> {
+        // `local` gives all members the same file.
+        if self.own().deployment() != Deployment::Machine
+            || self.keys().of_config().is_none()
+            || self.0.state.borrow().no_rules == Some(NoRules::Unusable)
+        {
+            return None;
+        }
+        // Members of 693aa96 compare a hub's certificate too.
+        let per_machine = &PER_MACHINE[if self.node().supports(Feature::ConfigWriters) {
+            0
+        } else {
+            2
+        }..];
+        match self.effective().exported(false) {
+            Ok(running) => Some(shared_digests(&running, per_machine, &|text| {
+                self.keys().digest(text)
+            })),
+            // A file that is being replaced may be unreadable for a moment.
+            Err(_) => self.compared().running.clone(),
+        }
+    }
+}
+
+/// Reads the baseline. A damaged one leaves the age of the member's files unknown, which is the case in which [`compare`]
+/// trusts them least: they remove nothing, and overrule no command.
+fn stored_baseline(file: &StateFile<Digests>) -> Option<Digests> {
+    file.read().unwrap_or_else(|error| {
+        tracing::warn!(%error, "this machine's last edits are unknown, so its files remove no option and overrule no command");
+        None
+    })
+}

@@ -1,0 +1,91 @@
+//! What members tell each other about their own files, and the notices about a change of the configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use operator_api::verdict::{Finding, Reason};
+use serde::{Deserialize, Serialize};
+
+use crate::config::{Digests, Edit};
+use crate::health::Monitor;
+
+/// How a member's files differ from the group's configuration.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FilesReport {
+    /// The votes of each edit. Members of cdc92fe8 state only `edits`, which has all of them together.
+    whole_edits: Vec<Digests>,
+    edits: Digests,
+    /// See [`crate::config::Comparison::stale`].
+    pub stale: Digests,
+    overridden: Digests,
+    notices: Vec<String>,
+    /// The member's own part of [`crate::config::OwnFiles::protections`].
+    pub protections: Option<BTreeSet<String>>,
+}
+
+impl FilesReport {
+    /// Whether the member's files ask for this edit too.
+    pub fn has(&self, edit: &Edit) -> bool {
+        let is_unedited =
+            |(option, digest)| self.stale.get(option).or(self.overridden.get(option)) == Some(digest);
+        self.whole_edits.contains(&edit.votes)
+            || self.edits == edit.votes
+            || edit.is_revocation && edit.votes.iter().all(is_unedited)
+    }
+}
+
+impl Monitor {
+    /// Replaces the reasons for which this member's files are not in force, as far as they need no alarm.
+    pub fn notice_files(&self, notices: Vec<String>) {
+        let mut recent = self.0.recent.lock();
+        for notice in notices.iter().filter(|notice| !recent.notices.contains(notice)) {
+            tracing::info!("{notice}");
+        }
+        recent.notices = notices;
+    }
+
+    /// The [`FilesReport::protections`] of the other members.
+    pub fn peer_protections(&self) -> Vec<BTreeSet<String>> {
+        self.of_peers(|report| report.files.protections.clone())
+    }
+
+    pub(super) fn files_report(&self) -> FilesReport {
+        let files = self.0.observed.config.compared();
+        let found = &files.found;
+        let votes = found
+            .edits
+            .iter()
+            .filter(|edit| edit.held.is_none())
+            .map(|edit| edit.votes.clone());
+        FilesReport {
+            whole_edits: votes.clone().collect(),
+            edits: votes.flatten().collect(),
+            stale: found.stale.clone(),
+            overridden: found.overridden.clone(),
+            notices: self.0.recent.lock().notices.clone(),
+            protections: files.protections.clone().map(|[own, _]| own),
+        }
+    }
+
+    /// The notices of all members, of which this one is named `own`.
+    pub(super) fn config_notices(&self, own: &str) -> Vec<Finding> {
+        let mut reports =
+            self.of_peers(|report| Some((report.member.name.clone(), report.files.notices.clone())));
+        reports.push((own.to_owned(), self.0.recent.lock().notices.clone()));
+        let mut names = BTreeMap::<_, BTreeSet<_>>::new();
+        for (name, notices) in reports {
+            for notice in notices {
+                names.entry(notice).or_default().insert(name.clone());
+            }
+        }
+        let files = names.into_iter().map(|(notice, names)| {
+            Reason::FilesDiffer.finding(format!("{}: {notice}", Vec::from_iter(names).join(", ")))
+        });
+        let trial = self.0.observed.config.trial().map(|(version, seconds)| {
+            let problem =
+                format!("version {version} of the configuration is being tried for another {seconds} s");
+            Reason::ChangeOnTrial.finding(problem)
+        });
+        files.chain(trial).collect()
+    }
+}

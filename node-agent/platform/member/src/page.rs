@@ -1,0 +1,246 @@
+//! The status page: one self-contained HTML document.
+//!
+//! It shows the whole group, and the last ten minutes of this member. A short script keeps it up to date; without
+//! JavaScript, it reloads itself. All untrusted text (names, addresses, requested files) is escaped by `Text`.
+
+mod detail;
+mod devices;
+mod events;
+mod history;
+mod log;
+mod measures;
+mod members;
+mod others;
+mod services;
+mod text;
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::header;
+use axum::response::{Html, IntoResponse, Response};
+use futures::future::BoxFuture;
+use operator_api::admin::MemberStatus;
+use operator_api::admin::boot::BootDevice;
+use operator_api::admin::devices::Devices;
+use operator_api::config::ServiceKind;
+use prometheus::proto::MetricFamily;
+use replication::{NodeId, NodeStatus, RecentEntry};
+use rustix::time::{ClockId, clock_gettime};
+use tokio::task::JoinSet;
+use uuid::Uuid;
+
+pub use devices::{BOOTS_SHOWN, DEVICES_SHOWN};
+use history::{History, Recorded};
+use members::Group;
+use others::{PeerStatus, PeerStatusCache};
+use services::Service;
+use text::Text;
+
+/// The member that a page shows.
+pub trait Member: Send + Sync + 'static {
+    /// Its Raft status, combined with its service's health.
+    fn node_status(&self) -> NodeStatus;
+    /// Its metrics, as of now.
+    fn metrics(&self) -> Vec<MetricFamily>;
+    /// Descriptions of its latest log entries, newest first.
+    fn recent(&self, entries_max: u64) -> BoxFuture<'_, std::io::Result<Vec<RecentEntry>>>;
+    /// Extends a timeout that suits a quiet LAN by the group's measured delays.
+    fn stretch(&self, timeout: Duration) -> Duration {
+        timeout
+    }
+}
+
+/// The status page's history, and the task that samples it.
+pub struct Page {
+    member: Arc<dyn Member>,
+    version: &'static str,
+    history: Arc<History>,
+    peers: PeerStatusCache,
+    /// The sampling task, which is aborted on drop.
+    _notes: JoinSet<()>,
+}
+
+impl Page {
+    /// Starts sampling the member's status and metrics. Needs a Tokio runtime.
+    pub fn new(kind: ServiceKind, version: &'static str, member: Arc<dyn Member>) -> Self {
+        let history = Arc::new(History::new(service(kind)));
+        let mut notes = JoinSet::new();
+        notes.spawn(history::follow(member.clone(), history.clone()));
+        Self {
+            member,
+            version,
+            history,
+            peers: PeerStatusCache::default(),
+            _notes: notes,
+        }
+    }
+
+    /// Renders the page, with a Content Security Policy that allows only its own script and style.
+    /// `status` and `devices` hold only what the reader may see. `hides_names` leaves file names out of the log.
+    pub async fn response(
+        &self,
+        status: MemberStatus,
+        devices: Option<(Devices, Vec<BootDevice>)>,
+        hides_names: bool,
+    ) -> Response {
+        let members = status.detail.as_ref().map_or(&[][..], |detail| &detail.members);
+        let looked = self.peers.look(&*self.member, &status, members).await;
+        let nonce = Uuid::new_v4().simple().to_string();
+        let policy = format!(
+            "default-src 'none'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; connect-src 'self'; \
+             base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+        );
+        let headers = [
+            (header::CONTENT_SECURITY_POLICY, policy),
+            (header::CACHE_CONTROL, "no-store".to_owned()),
+            (header::REFERRER_POLICY, "no-referrer".to_owned()),
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
+            (header::VARY, "accept".to_owned()),
+        ];
+        let shown = PageData {
+            status: &status,
+            responses: &looked.responses,
+            log: looked.log.as_deref().map_err(String::as_str),
+            history: &self.history.kept(),
+            devices: devices.as_ref(),
+            now: Now::read(),
+            hides_names,
+            version: self.version,
+        };
+        (headers, Html(shown.html(&nonce))).into_response()
+    }
+}
+
+/// Everything that the page shows, as of one moment.
+struct PageData<'a> {
+    status: &'a MemberStatus,
+    responses: &'a BTreeMap<NodeId, PeerStatus>,
+    log: Result<&'a [RecentEntry], &'a str>,
+    history: &'a Recorded,
+    /// `None` if the service has no devices, or the caller may not see them.
+    devices: Option<&'a (Devices, Vec<BootDevice>)>,
+    now: Now,
+    version: &'a str,
+    /// Whether to hide names in the log, because they may be files that the caller may not read.
+    hides_names: bool,
+}
+
+impl PageData<'_> {
+    /// Renders the page as HTML.
+    fn html(&self, nonce: &str) -> String {
+        let mut page = String::with_capacity(PAGE_BYTES_USUAL);
+        // Writing to a String cannot fail.
+        self.write(&mut page, nonce).ok();
+        page
+    }
+
+    fn write(&self, page: &mut String, nonce: &str) -> fmt::Result {
+        let Self { status, now, .. } = *self;
+        let (name, service) = (Text(&status.name), service(status.service));
+        write!(
+            page,
+            "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
+             <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
+             <noscript><meta http-equiv=\"refresh\" content=\"{RELOAD_SECONDS}\"></noscript>\n\
+             <title>{name} · {role} · Quorate</title>\n<style nonce=\"{nonce}\">\n{STYLE}</style>\n</head>\n<body>\n\
+             <p id=\"stale\" class=\"card alarm\" role=\"alert\" hidden></p>\n<main>\n\
+             <header><h1>{name}</h1><span class=\"role {role}\">{role}</span>\
+             <span class=\"soft\">{service} · clients at {clients}</span></header>\n",
+            role = members::shown_role(status),
+            service = service.name,
+            clients = Text(&status.client_address),
+        )?;
+        if let Some(detail) = &status.detail {
+            let group = Group::new(status, detail, self.responses);
+            group.write_verdict(page)?;
+            group.write(page)?;
+            devices::write_boots(page, self.devices.map_or(&[], |(_, boots)| boots), now)?;
+            self.history.write(page, group.other_leader().as_deref(), now)?;
+            let shows_names = !self.hides_names && services::shows_names(&detail.service_detail);
+            let hidden = if shows_names { &[] } else { services::PRIVATE };
+            detail::write(page, service.list, &detail.service_detail, hidden, now)?;
+            devices::write_requests(page, self.devices.map(|(devices, _)| devices), now)?;
+            self.history.events.write(page, now)?;
+            log::write(page, status, detail, self.log, shows_names, now)?;
+        }
+        let group = status
+            .detail
+            .as_ref()
+            .and_then(|detail| detail.group_id.as_deref());
+        write!(
+            page,
+            "</main>\n<footer>Times are in UTC · group {group} · process {pid} · Quorate {version} · \
+             <a href=\"/metrics\">metrics</a> · <a href=\"/v1/status\">JSON</a> · \
+             <button id=\"pause\" type=\"button\" hidden>pause</button></footer>\n\
+             <script nonce=\"{nonce}\">\n{SCRIPT}</script>\n</body>\n</html>\n",
+            group = Text(group.unwrap_or("none yet")),
+            pid = status.pid.unwrap_or_default(),
+            version = self.version,
+        )
+    }
+}
+
+/// The time at which a page is rendered.
+#[derive(Debug, Clone, Copy)]
+struct Now {
+    /// Monotonic time, used for events and samples.
+    uptime: Duration,
+    /// Milliseconds since the Unix epoch, used for log entries.
+    unix_ms: u64,
+}
+
+impl Now {
+    fn read() -> Self {
+        let unix = Duration::try_from(clock_gettime(ClockId::Realtime)).unwrap_or_default();
+        Self {
+            uptime: uptime(),
+            unix_ms: u64::try_from(unix.as_millis()).unwrap_or(u64::MAX),
+        }
+    }
+}
+
+/// Time since this machine was booted, including the time that it was suspended.
+fn uptime() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
+}
+
+/// Severity of a status line. The text conveys it too, since colour alone is not accessible.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Tone {
+    Good,
+    Plain,
+    Bad,
+}
+
+impl Tone {
+    const fn class(self) -> &'static str {
+        match self {
+            Self::Good => "good",
+            Self::Plain => "plain",
+            Self::Bad => "bad",
+        }
+    }
+}
+
+const fn service(kind: ServiceKind) -> &'static Service {
+    match kind {
+        ServiceKind::Tftp => &services::TFTP,
+        ServiceKind::Kv => &services::KV,
+        ServiceKind::Adc => &services::ADC,
+    }
+}
+
+const STYLE: &str = include_str!("page/style.css");
+const SCRIPT: &str = include_str!("page/live.js");
+
+/// Reload interval without JavaScript: long enough to read the page.
+const RELOAD_SECONDS: u32 = 10;
+
+/// Initial capacity of the page's buffer: the page's size for three members without running transfers.
+const PAGE_BYTES_USUAL: usize = 32 << 10;
+
+#[cfg(test)]
+mod tests;

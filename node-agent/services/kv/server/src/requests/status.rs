@@ -1,0 +1,150 @@
+//! What the status page and the metrics read from a running service.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock, Weak};
+
+use kv_core::KvState;
+use replication::Replica;
+
+use crate::requests::Handles;
+use crate::requests::access::Authenticator;
+use crate::requests::outbox::Outbox;
+
+/// Number of journal entries on the status page.
+const TAIL_ENTRIES: usize = 10;
+/// Maximum number of characters that the status page shows of one journal entry.
+const CHARS_SHOWN: usize = 200;
+
+/// Gives the status page and the metrics access to the outbox and the authenticator. Empty until the service has
+/// started. Clones share the state.
+#[derive(Clone, Default)]
+pub struct StatusHandle(
+    Arc<OnceLock<(Outbox, Authenticator)>>,
+    Arc<OnceLock<Weak<Handles>>>,
+);
+
+impl std::fmt::Debug for StatusHandle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("StatusHandle")
+    }
+}
+
+impl StatusHandle {
+    /// Fills the handle. Only the first call has an effect.
+    pub(crate) fn set(&self, outbox: Outbox, authenticator: Authenticator) {
+        self.0.set((outbox, authenticator)).ok();
+    }
+
+    /// Lets the admin port show the metrics under etcd's names. Only the first call has an effect.
+    pub fn set_handles(&self, handles: &Arc<Handles>) {
+        self.1.set(Arc::downgrade(handles)).ok();
+    }
+
+    pub(crate) fn handles(&self) -> Option<Arc<Handles>> {
+        self.1.get()?.upgrade()
+    }
+
+    /// The number and total size of the queued offline writes, and any alarm about them; see [`Outbox::summary`].
+    pub(crate) fn outbox(&self) -> (usize, usize, Option<String>) {
+        self.0
+            .get()
+            .map(|(outbox, _)| outbox.summary())
+            .unwrap_or_default()
+    }
+
+    /// Puts the tokens, allowed host names and request limits of `live` into force before this call returns. The service
+    /// adopts its other options on its own thread, a moment later.
+    pub fn enforce_tokens(&self, live: &crate::requests::LiveSettings) {
+        if let Some(handles) = self.handles() {
+            handles.limits.set(live);
+        }
+        if let Some(authenticator) = self.authenticator() {
+            authenticator.replace_tokens(live);
+        }
+    }
+
+    /// Raises or clears the access alarm for a tokens file that the service does not read itself.
+    pub fn report_tokens_file(&self, alarm: Option<String>) {
+        if let Some(authenticator) = self.authenticator()
+            && authenticator.file_alarm.send_replace(alarm.clone()) != alarm
+            && let Some(alarm) = alarm
+        {
+            tracing::warn!(
+                alarm,
+                "the tokens file is invalid; the group's stored tokens stay in effect"
+            );
+        }
+    }
+
+    /// Why a changed certificate, client CA or revocation list is not in force; `None` if all are.
+    #[must_use]
+    pub fn certificate_alarm(&self) -> Option<String> {
+        self.authenticator()?.certificate_alarm()
+    }
+
+    /// A digest of the client certificates that are revoked here; `None` without a revocation list.
+    #[must_use]
+    pub fn revocations(&self) -> Option<u64> {
+        self.authenticator()?.revocations()
+    }
+
+    pub(crate) fn authenticator(&self) -> Option<&Authenticator> {
+        self.0.get().map(|(_, authenticator)| authenticator)
+    }
+}
+
+/// The store size, in bytes, at which the status raises the quota alarm: 90 % of the quota.
+#[must_use]
+pub const fn alarm_at(quota_bytes: u64) -> u64 {
+    quota_bytes - quota_bytes / 10
+}
+
+/// A summary of the member's store, for the status page.
+pub fn detail(
+    replica: &Replica<KvState>,
+    member_address: SocketAddr,
+    quota_bytes: u64,
+    status: &StatusHandle,
+) -> serde_json::Value {
+    let (outbox, outbox_bytes, alarm) = status.outbox();
+    let access = status.authenticator().map(Authenticator::describe);
+    // The admin port requires no client token, so journal entries are shown only if the store has no tokens.
+    let is_public =
+        replica.rules().is_ok() && access.as_ref().is_some_and(|access| access["tokens"].is_null());
+    replica.local(|state| {
+        serde_json::json!({
+            "memberAddress": member_address.to_string(),
+            "keys": state.keys(),
+            "bytes": state.bytes(),
+            "quotaBytes": quota_bytes,
+            "quotaAlarm": (state.used() >= alarm_at(quota_bytes)).then(|| format!(
+                "the store holds {} of {quota_bytes} bytes: remove something, or raise storageBytesMax", state.used()
+            )),
+            "leases": state.leases(),
+            "journals": state.journals(),
+            "journalTail": is_public.then(|| journal_tail(state)),
+            "revision": state.revision(),
+            "sessions": state.sessions(),
+            "outbox": outbox,
+            "outboxBytes": outbox_bytes,
+            "outboxDropped": state.dropped(),
+            "outboxAlarm": alarm,
+            "access": access,
+        })
+    })
+}
+
+/// The newest entries of all journals.
+fn journal_tail(state: &KvState) -> Vec<serde_json::Value> {
+    let rows = state.journal_tail(TAIL_ENTRIES).into_iter();
+    rows.map(|(name, number, entry)| {
+        let text = String::from_utf8_lossy(entry.value.as_ref());
+        serde_json::json!({
+            "journal": name,
+            "entry": number,
+            "unixMs": entry.unix_ms,
+            "says": text.chars().take(CHARS_SHOWN).collect::<String>(),
+        })
+    })
+    .collect()
+}

@@ -1,0 +1,222 @@
+//! Commits changes of the inventory. A machine's reports reach the leader from any member, and from an edge cache.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use replication::{AskError, Leadership, ProposeError, ReplyStream};
+use serde::{Deserialize, Serialize};
+use tftp_core::inventory::{Change, Confirmation, Edited, Identity, Refusal};
+use tftp_core::state::{Actor, Command, Outcome, TftpState};
+use tokio::time::sleep;
+
+use super::cache::uncached::Uncached;
+use super::forward::{DeclineKind, Declined};
+use super::peer::{ContentResponse, Request, encode_request, next_response};
+use super::{FilesOf, Group};
+
+/// How often the clock is compared with the next deadline. A ticket is refused on time whatever this is.
+const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a booting machine tells the group. Members exchange it, so only append variants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BootReport {
+    /// It has presented these identifiers together.
+    Observed(Identity),
+    /// It has loaded its one-time profile.
+    Loaded(Confirmation),
+}
+
+/// Why the inventory was not changed.
+#[derive(Debug, thiserror::Error)]
+pub enum BootError {
+    /// The change does not apply.
+    #[error(transparent)]
+    Refused(Refusal),
+    /// See [`ProposeError`]. After [`ProposeError::OutcomeUnknown`] the change may still have been made.
+    #[error("could not commit the change to the Raft log")]
+    Propose(#[source] ProposeError),
+    /// Another member was to commit a report, and did not. It may still have been committed.
+    #[error("{0}")]
+    NotRelayed(String),
+}
+
+/// An edge cache's view of its group.
+#[derive(Clone)]
+pub(super) struct Upstream {
+    /// Sends a request to the group.
+    pub(super) ask: Arc<AskUpstream>,
+    pub(super) uncached: Arc<Uncached>,
+}
+
+type AskUpstream = dyn Fn(Bytes) -> BoxFuture<'static, Result<ReplyStream, AskError>> + Send + Sync;
+
+impl fmt::Debug for Upstream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Upstream")
+    }
+}
+
+impl<G: Group> FilesOf<G> {
+    /// Reads this member's state, which may be stale. A lock is held meanwhile, so `read` must be short.
+    pub fn local<T>(&self, read: impl FnOnce(&TftpState) -> T) -> T {
+        self.inner.group.local(read)
+    }
+
+    /// Waits until `is_reached` holds for this member's state, or the member stops.
+    pub async fn await_local(&self, is_reached: impl Fn(&TftpState) -> bool) {
+        let mut applied = self.inner.group.applied();
+        while !self.local(&is_reached) && applied.changed().await.is_ok() {}
+    }
+
+    /// The group's wall time, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn wall_ms(&self) -> u64 {
+        self.inner.group.wall_ms()
+    }
+
+    /// Puts the inventory's safeguards into force, unless the log already has. Leader only.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub async fn adopt_safeguards(&self) -> Result<(), ProposeError> {
+        if !self.local(|state| state.inventory().has_safeguards()) {
+            self.inner
+                .group
+                .propose(Command::Boot(Box::new(Change::Adopt)))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Commits a change of devices or profiles. The files that it removes go to the trash. Leader only.
+    ///
+    /// # Errors
+    /// See [`BootError`].
+    pub async fn change_boot(&self, change: Change) -> Result<Vec<Edited>, BootError> {
+        if let Leadership::Follower { leader } = *self.inner.group.leadership().borrow() {
+            return Err(BootError::Propose(ProposeError::NotLeader { leader }));
+        }
+        // A new leader does this at once, but a change may arrive first.
+        self.adopt_safeguards().await.map_err(BootError::Propose)?;
+        let outcome = match change {
+            // A migrated script that came back from the trash would arm its one-time boot again.
+            Change::Migrate(_) => self.inner.group.propose(Command::Boot(Box::new(change))).await,
+            _ => {
+                self.propose_by(Actor::Admin, Command::Boot(Box::new(change)))
+                    .await
+            }
+        };
+        match outcome.map_err(BootError::Propose)? {
+            Outcome::Boot(edited) => edited.map_err(BootError::Refused),
+            _ => Err(BootError::Propose(ProposeError::OutcomeUnknown)),
+        }
+    }
+
+    /// While this member leads, records that deadlines have passed, so that members and edge caches offer no such boot.
+    pub(super) async fn keep_expiring_orders(&self) {
+        let next = |state: &TftpState| state.inventory().next_deadline_ms();
+        loop {
+            self.await_local(|state| next(state).is_some()).await;
+            if self
+                .local(next)
+                .is_some_and(|deadline| deadline <= self.wall_ms())
+                && self.check_leads().is_ok()
+                && let Err(error) = self.change_boot(Change::Expire).await
+            {
+                tracing::debug!(
+                    error = base::error_chain(&error),
+                    "could not expire one-time boots; retrying"
+                );
+            }
+            sleep(DEADLINE_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Has the group's leader commit a machine's report. Works on any member, and on an edge cache, whose own log
+    /// must not decide.
+    ///
+    /// # Errors
+    /// [`Refusal::Void`] for a confirmation that does not apply; otherwise the machine should retry.
+    pub async fn report_boot(&self, report: BootReport) -> Result<(), BootError> {
+        let upstream = self.inner.upstream.lock().clone();
+        let role = *self.inner.group.leadership().borrow();
+        let relayed = match (upstream, role) {
+            (Some(upstream), _) => relay(&upstream, report).await,
+            (None, Leadership::Leader { .. }) => return self.commit_report(report).await,
+            (None, Leadership::Follower { leader }) => {
+                self.request_change(leader, &Request::Report(report)).await
+            }
+        };
+        relayed.map_err(|declined| match declined.kind {
+            DeclineKind::Exists => BootError::Refused(Refusal::Void),
+            _ => BootError::NotRelayed(declined.reason),
+        })
+    }
+
+    async fn commit_report(&self, report: BootReport) -> Result<(), BootError> {
+        let change = match report {
+            // An edge cache does not know which identifiers are ignored.
+            BootReport::Observed(identity)
+                if !self.local(|state| state.inventory().would_learn(&identity)) =>
+            {
+                return Ok(());
+            }
+            BootReport::Observed(identity) => Change::Observe(identity),
+            BootReport::Loaded(ticket)
+                if self.local(|state| state.inventory().is_for_another_profile(&ticket)) =>
+            {
+                return Err(BootError::Refused(Refusal::Void));
+            }
+            BootReport::Loaded(confirmation) => Change::Confirm(confirmation),
+        };
+        self.change_boot(change).await.map(drop)
+    }
+
+    /// Handles [`Request::Report`], or with `is_from_cache` [`Request::RelayReport`].
+    pub(super) async fn handle_report(self, report: BootReport, is_from_cache: bool) -> ContentResponse {
+        let committed = match self.inner.upstream.lock().is_some() {
+            true => return ContentResponse::Declined(Declined::no_leader()),
+            false => {
+                async {
+                    match is_from_cache {
+                        true => self.report_boot(report).await,
+                        false => self.commit_report(report).await,
+                    }
+                }
+            }
+        };
+        match committed.await {
+            Ok(()) => ContentResponse::Changed {
+                index: *self.inner.group.applied().borrow(),
+            },
+            Err(BootError::Refused(refusal)) => {
+                ContentResponse::Declined(Declined::new(DeclineKind::Exists, refusal.to_string()))
+            }
+            Err(error) => {
+                ContentResponse::Declined(Declined::new(DeclineKind::Failed, base::error_chain(&error)))
+            }
+        }
+    }
+}
+
+async fn relay(upstream: &Upstream, report: BootReport) -> Result<(), Declined> {
+    let failed = |reason| {
+        Declined::new(
+            DeclineKind::Failed,
+            format!("this edge cache cannot reach its group: {reason}"),
+        )
+    };
+    let asked = (upstream.ask)(encode_request(&Request::RelayReport(report))).await;
+    let mut replies = asked.map_err(|error| failed(error.to_string()))?;
+    loop {
+        match next_response(&mut replies).await.map_err(failed)? {
+            ContentResponse::Working => {}
+            ContentResponse::Changed { .. } => return Ok(()),
+            ContentResponse::Declined(declined) => return Err(declined),
+            other => return Err(failed(format!("unexpected response {other:?}"))),
+        }
+    }
+}

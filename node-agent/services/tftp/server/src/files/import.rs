@@ -1,0 +1,421 @@
+//! Scans a directory tree for files to import. Does blocking I/O.
+//!
+//! An entry that cannot be served never fails the scan: it is reported as skipped, with the reason.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::{fs, io};
+
+use tftp_core::path::{FilePath, without_end_option};
+
+/// Maximum number of files, and of directories, in one import. A larger tree probably means that the path is wrong.
+pub const IMPORT_FILES_MAX: usize = 1_000_000;
+
+/// Maximum nesting depth of directories.
+const DEPTH_MAX: usize = 32;
+
+/// The result of scanning a directory.
+#[derive(Debug, Default)]
+pub struct Import {
+    /// The files to import, sorted by path.
+    pub files: Vec<ImportedFile>,
+    /// The entries that cannot be imported, to be shown as warnings.
+    pub skipped: Vec<Skipped>,
+    /// Relative paths of the entries that exist but could not be read, for example because of permissions, a disk error
+    /// or an unreachable file server. Nothing is known about them or anything below them. They are also in `skipped`.
+    pub unread: Vec<String>,
+}
+
+impl Import {
+    /// Whether the directory definitely has no file `name`. Returns false if the file, or a directory on its path,
+    /// could not be read.
+    #[must_use]
+    pub fn lacks(&self, name: &str) -> bool {
+        let is_found = self.files.binary_search_by(|file| file.path.as_str().cmp(name));
+        let is_below = |unread: &String| {
+            let rest = name.strip_prefix(unread.as_str());
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        is_found.is_err() && !self.unread.iter().any(is_below)
+    }
+}
+
+/// A file found by the scan.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImportedFile {
+    /// The name under which the group will serve the file.
+    pub path: FilePath,
+    /// The file's canonical path on disk, inside the scanned directory.
+    pub source: PathBuf,
+    /// The file's size in bytes at the time of the scan.
+    pub size: u64,
+}
+
+/// A directory entry that is not imported.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Skipped {
+    /// Path of the file or directory that was found.
+    pub source: PathBuf,
+    /// A human-readable reason for skipping the entry.
+    pub reason: String,
+}
+
+/// Why a directory cannot be imported.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// The directory cannot be read.
+    #[error("could not read directory {dir}")]
+    Read {
+        /// The directory that was to be imported.
+        dir: PathBuf,
+        /// The underlying I/O error.
+        source: io::Error,
+    },
+    /// The directory holds more than [`IMPORT_FILES_MAX`] files or directories.
+    #[error("{dir} holds more than {IMPORT_FILES_MAX} files or directories: is it the right directory?")]
+    TooManyFiles {
+        /// The directory that was to be imported.
+        dir: PathBuf,
+    },
+}
+
+/// Finds all regular files below `dir`. Blocks. Symbolic links are followed if they stay inside `dir`; the target is
+/// then also listed under the link's name.
+///
+/// # Errors
+/// When `dir` cannot be read or holds too many files. Errors of single entries are reported in [`Import::skipped`].
+pub fn import(dir: &Path) -> Result<Import, ImportError> {
+    let unreadable = |source| ImportError::Read {
+        dir: dir.to_owned(),
+        source,
+    };
+    let root = fs::canonicalize(dir).map_err(unreadable)?;
+    let first = Directory {
+        path: root.clone(),
+        name: String::new(),
+        parent: None,
+    };
+    let mut walk = Walk {
+        root,
+        files: BTreeMap::new(),
+        skipped: Vec::new(),
+        unread: Vec::new(),
+    };
+    let mut waiting = vec![Rc::new(first)];
+    let mut directories = 0;
+    while let Some(directory) = waiting.pop() {
+        directories += 1;
+        let entries = fs::read_dir(&directory.path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        match entries {
+            Ok(entries) => waiting.extend(
+                entries
+                    .iter()
+                    .filter_map(|entry| walk.visit(&entry.path(), &directory))
+                    .map(Rc::new),
+            ),
+            Err(error) if directory.parent.is_none() => return Err(unreadable(error)),
+            Err(error) => walk.skip(&directory.path, SkipReason::from_io(&directory.name, &error)),
+        }
+        // Directories count too, because symbolic links between them can create many paths to few files.
+        if walk.files.len() > IMPORT_FILES_MAX || directories > IMPORT_FILES_MAX {
+            return Err(ImportError::TooManyFiles { dir: dir.to_owned() });
+        }
+    }
+    walk.skipped.sort_by(|left, right| left.source.cmp(&right.source));
+    walk.unread.sort();
+    Ok(Import {
+        files: walk.files.into_values().collect(),
+        skipped: walk.skipped,
+        unread: walk.unread,
+    })
+}
+
+/// A directory that is queued for scanning.
+struct Directory {
+    /// The canonical path of the directory.
+    path: PathBuf,
+    /// The directory's name in the import, including the names of links that led to it. Empty for the root.
+    name: String,
+    /// The directory in which this one, or the link to it, was found.
+    parent: Option<Rc<Directory>>,
+}
+
+impl Directory {
+    /// Iterates from this directory up to the root of the scan.
+    fn ancestors(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(Some(self), |directory| directory.parent.as_deref())
+    }
+}
+
+/// Why a directory entry is skipped.
+struct SkipReason {
+    reason: String,
+    /// The entry's name in the import, if it exists but could not be read.
+    unread: Option<String>,
+}
+
+impl From<String> for SkipReason {
+    fn from(reason: String) -> Self {
+        Self { reason, unread: None }
+    }
+}
+
+impl From<&str> for SkipReason {
+    fn from(reason: &str) -> Self {
+        reason.to_owned().into()
+    }
+}
+
+impl SkipReason {
+    fn from_io(name: &str, error: &io::Error) -> Self {
+        if error.kind() == io::ErrorKind::NotFound {
+            return "it was just removed, or is a dangling symbolic link".into();
+        }
+        if error.raw_os_error() == Some(rustix::io::Errno::LOOP.raw_os_error()) {
+            return "it is a symbolic link loop".into();
+        }
+        Self {
+            reason: error.to_string(),
+            unread: Some(name.to_owned()),
+        }
+    }
+}
+
+struct Walk {
+    root: PathBuf,
+    files: BTreeMap<FilePath, ImportedFile>,
+    skipped: Vec<Skipped>,
+    unread: Vec<String>,
+}
+
+impl Walk {
+    /// Records a file, or returns a subdirectory to scan.
+    fn visit(&mut self, source: &Path, parent: &Rc<Directory>) -> Option<Directory> {
+        let examined = self.examine(source, parent);
+        examined.unwrap_or_else(|skip| {
+            self.skip(source, skip);
+            None
+        })
+    }
+
+    fn examine(&mut self, source: &Path, parent: &Rc<Directory>) -> Result<Option<Directory>, SkipReason> {
+        let segment = &*base::bytes::escape(source.file_name().unwrap_or_default().as_encoded_bytes());
+        if is_of_kubelet(segment) {
+            return Ok(None);
+        }
+        if segment.starts_with("..") {
+            return Err("its name begins with two dots".into());
+        }
+        if without_end_option(segment) != segment {
+            return Err("its name ends with the byte 0xFF, which is ignored in requests".into());
+        }
+        if is_of_editor(segment) {
+            return Err("it is an editor's swap or backup file".into());
+        }
+        if segment.contains('\\') {
+            return Err("its name contains a backslash, which clients use as a path separator".into());
+        }
+        let name = if parent.name.is_empty() {
+            segment.to_owned()
+        } else {
+            format!("{}/{segment}", parent.name)
+        };
+        let path = FilePath::try_new(&name).map_err(|error| error.to_string())?;
+        let unreadable = |error: io::Error| SkipReason::from_io(&name, &error);
+        let target = fs::canonicalize(source).map_err(unreadable)?;
+        // Compare path components, not strings: `/var/data-private` is not inside `/var/data`.
+        if !target.starts_with(&self.root) {
+            return Err("it is a symbolic link that leads outside".into());
+        }
+        let metadata = fs::metadata(&target).map_err(unreadable)?;
+        if metadata.is_dir() {
+            // Following a link to an ancestor would loop forever.
+            if parent
+                .ancestors()
+                .any(|directory| directory.path.starts_with(&target))
+            {
+                return Err("it is a symbolic link to a directory that contains it".into());
+            }
+            if parent.ancestors().count() >= DEPTH_MAX {
+                return Err(format!("it is more than {DEPTH_MAX} directories deep").into());
+            }
+            return Ok(Some(Directory {
+                path: target,
+                name,
+                parent: Some(Rc::clone(parent)),
+            }));
+        }
+        if !metadata.is_file() {
+            return Err("it is not a regular file".into());
+        }
+        let file = ImportedFile {
+            path: path.clone(),
+            source: target,
+            size: metadata.len(),
+        };
+        self.files.insert(path, file);
+        Ok(None)
+    }
+
+    fn skip(&mut self, source: &Path, skip: SkipReason) {
+        self.unread.extend(skip.unread);
+        self.skipped.push(Skipped {
+            source: source.to_owned(),
+            reason: skip.reason,
+        });
+    }
+}
+
+/// Whether vim, nano or Emacs uses this name for a copy of a file. The copy would evade a rule that refuses the file.
+fn is_of_editor(segment: &str) -> bool {
+    let is_swap_file = matches!(
+        segment.as_bytes(),
+        [b'.', .., b'.', b's', b'w', b'a'..=b'p' | b'x']
+    );
+    is_swap_file
+        || matches!(
+            segment.as_bytes(),
+            [b'.', b'#', ..] | [b'#', .., b'#'] | [_, .., b'~']
+        )
+}
+
+/// Whether the name is internal to the kubelet. The kubelet stores a mounted ConfigMap in `..2026_11_21_…` behind the
+/// link `..data`, and adds one link per file next to it. The scan finds the files through those per-file links.
+fn is_of_kubelet(segment: &str) -> bool {
+    let dated = segment.strip_prefix("..");
+    let is_dated = dated.is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
+    is_dated || matches!(segment, "..data" | "..data_tmp")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn files_are_found_and_links_stay_inside() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().join("data");
+        let outside = dir.path().join("data-private");
+        for made in [root.join("boot/deep"), outside.clone()] {
+            fs::create_dir_all(made).unwrap();
+        }
+        fs::write(outside.join("secret"), "secret").unwrap();
+        fs::write(root.join("a"), "aa").unwrap();
+        fs::write(root.join("boot/deep/b"), "bbb").unwrap();
+        fs::write(root.join("back\\slash"), "").unwrap();
+        symlink("boot/deep/b", root.join("link")).unwrap();
+        symlink("boot", root.join("boot-2")).unwrap();
+        symlink(outside.join("secret"), root.join("leak")).unwrap();
+        symlink(&outside, root.join("leaks")).unwrap();
+        symlink("..", root.join("boot/up")).unwrap();
+        symlink("nowhere", root.join("dangling")).unwrap();
+
+        let found = import(&root).unwrap();
+        let files: Vec<_> = found
+            .files
+            .iter()
+            .map(|file| (file.path.as_str(), file.size))
+            .collect();
+        assert_eq!(
+            files,
+            [("a", 2), ("boot-2/deep/b", 3), ("boot/deep/b", 3), ("link", 3)]
+        );
+        let skipped: Vec<_> = found
+            .skipped
+            .iter()
+            .map(|skipped| {
+                (
+                    skipped.source.file_name().unwrap().to_str().unwrap(),
+                    skipped.reason.as_str(),
+                )
+            })
+            .collect();
+        let outside = "it is a symbolic link that leads outside";
+        let around = "it is a symbolic link to a directory that contains it";
+        assert_eq!(skipped.len(), 6, "{skipped:?}");
+        for expected in [("leak", outside), ("leaks", outside), ("up", around)] {
+            assert!(skipped.contains(&expected), "{expected:?} in {skipped:?}");
+        }
+    }
+
+    #[test]
+    fn links_that_go_round_end() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["a", "b"] {
+            fs::create_dir(dir.path().join(name)).unwrap();
+        }
+        symlink("../b", dir.path().join("a/to-b")).unwrap();
+        symlink("../a", dir.path().join("b/to-a")).unwrap();
+        let found = import(dir.path()).unwrap();
+        assert!(found.files.is_empty());
+        assert_eq!(found.skipped.len(), 2, "{found:?}");
+        for skipped in &found.skipped {
+            assert!(skipped.reason.contains("contains it"), "{skipped:?}");
+        }
+    }
+
+    /// The layout of Debian's netboot tree, where the boot loader and its menu are reachable only through symbolic
+    /// links.
+    #[test]
+    fn boot_loader_behind_a_link_is_found() {
+        let dir = tempfile::tempdir().unwrap();
+        let loader = dir.path().join("debian-installer/amd64");
+        fs::create_dir_all(loader.join("pxelinux.cfg")).unwrap();
+        fs::write(loader.join("pxelinux.0"), "loader").unwrap();
+        fs::write(loader.join("pxelinux.cfg/default"), "menu").unwrap();
+        for name in ["pxelinux.0", "pxelinux.cfg"] {
+            symlink(
+                Path::new("debian-installer/amd64").join(name),
+                dir.path().join(name),
+            )
+            .unwrap();
+        }
+        let found = import(dir.path()).unwrap();
+        let names: Vec<_> = found.files.iter().map(|file| file.path.as_str()).collect();
+        let real = "debian-installer/amd64/pxelinux";
+        assert_eq!(
+            names,
+            [
+                &format!("{real}.0"),
+                &format!("{real}.cfg/default"),
+                "pxelinux.0",
+                "pxelinux.cfg/default"
+            ]
+        );
+        assert!(found.skipped.is_empty(), "{found:?}");
+    }
+
+    #[test]
+    fn odd_names_are_left_out_one_by_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let odd: [&[u8]; 8] = [
+            b".phones.json.swp",
+            b"phones.json~",
+            b"#phones.json#",
+            b"netboot.kpxe\xff",
+            b"tab\tx",
+            b"line\nbreak",
+            b"C:\\boot",
+            b"..hidden",
+        ];
+        for name in odd.into_iter().chain([b".caf\xe9~1".as_slice()]) {
+            fs::write(dir.path().join(OsStr::from_bytes(name)), "").unwrap();
+        }
+        let found = import(dir.path()).unwrap();
+        assert_eq!(found.files.len(), 1, "{found:?}");
+        assert_eq!(found.files[0].path.as_str(), ".caf\u{10fee9}~1");
+        assert_eq!(found.skipped.len(), odd.len(), "{found:?}");
+        assert!(found.unread.is_empty(), "{found:?}");
+    }
+
+    #[test]
+    fn missing_directory_is_named() {
+        let error = import(Path::new("/nonexistent/tftp")).unwrap_err();
+        assert!(error.to_string().contains("/nonexistent/tftp"), "{error}");
+    }
+}

@@ -1,0 +1,240 @@
+//! Read access control beyond single requests: write-only prefixes, the admin port and edge caches.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use tftp_core::path::FilePath;
+use tftp_core::state::TftpState;
+
+use super::Naming;
+use crate::files::{Files, Sharing};
+use crate::rules::names::Resolution;
+use crate::rules::names::map_file::NameRequest;
+
+impl Naming {
+    /// Hides the files under write-only upload prefixes from all clients. `uploads` yields each upload rule's prefix
+    /// and its write-only flag. A prefix that a name rule denies entirely is write-only too.
+    #[must_use]
+    pub fn with_write_only<'a>(mut self, uploads: impl IntoIterator<Item = (&'a str, bool)>) -> Self {
+        for (prefix, is_write_only) in uploads {
+            if is_write_only || self.names.hides(prefix) {
+                self.write_only.push(prefix.to_owned());
+            }
+        }
+        self
+    }
+
+    pub(crate) fn is_write_only(&self, path: &FilePath) -> bool {
+        let name = path.as_str();
+        self.write_only.iter().any(|prefix| {
+            name.starts_with(prefix)
+                || self.ignores_case && name.to_lowercase().starts_with(&prefix.to_lowercase())
+        }) || self.guards_of(path).any(|guard| guard.is_write_only(path))
+    }
+
+    /// Whether any rule can keep a client from a file. If not, all files are [public](Self::is_public).
+    #[must_use]
+    pub fn has_access_rules(&self) -> bool {
+        self.map_file.is_some()
+            || self.names.restrict()
+            || !self.write_only.is_empty()
+            || !self.guards.is_empty()
+    }
+
+    /// Whether `path` is unrestricted for `client`: a request for it yields either exactly that file, unmodified, or a
+    /// plain "not found".
+    #[must_use]
+    pub fn is_public(&self, state: &TftpState, path: &FilePath, client: IpAddr) -> bool {
+        let leads_to_itself = |name: &str| {
+            let asked = NameRequest {
+                name,
+                client,
+                writes: false,
+            };
+            match self.resolve(state, asked, &mut |_| {}) {
+                Resolution::File(file, terms) => file == *path && terms.tables.is_none(),
+                Resolution::Missing(first) => first.as_ref() == Some(path),
+                Resolution::Refused => false,
+            }
+        };
+        // A map file sees names as sent, so check both forms: HTTP has a leading slash, and TFTP usually has none.
+        !self.has_access_rules()
+            || leads_to_itself(path.as_str())
+                && (self.map_file.is_none() || leads_to_itself(&format!("/{path}")))
+    }
+
+    /// Withholds from edge caches the files that they must not serve. Call this before `files` serves peers or connects
+    /// to an upstream group, and again when the rules change.
+    pub fn restrict_caches(self: &Arc<Self>, files: &Files) {
+        let naming = self.clone();
+        files.share(Sharing {
+            has_rules: self.has_access_rules(),
+            // An edge cache with its own access rules enforces them itself. It also needs the tables that clients
+            // may not read, to render its templates.
+            withholds: Box::new(move |path, cache_has_rules| {
+                let mut sets = naming.guards_of(path).chain([&*naming]);
+                naming.is_write_only(path)
+                    || !cache_has_rules && sets.any(|set| set.names.refuse_to_all(path))
+            }),
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{resolved, rule, state};
+    use super::*;
+    use crate::rules::names::{Action, Login, NameRule, Names};
+    use crate::rules::{UploadRule, Uploads};
+
+    const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
+
+    fn to(pattern: &str, names: &[&str]) -> NameRule {
+        rule(
+            pattern,
+            Action::Try(names.iter().map(|name| (*name).to_owned()).collect()),
+        )
+    }
+
+    fn refuse_from(pattern: &str, network: &str) -> NameRule {
+        NameRule {
+            from: vec![network.parse().unwrap()],
+            ..rule(pattern, Action::Refuse)
+        }
+    }
+
+    #[test]
+    fn no_name_leads_to_a_write_only_file() {
+        let rules = vec![to("^mine$", &["BACKUP/a"]), to("^any$", &["backup/a", "open"])];
+        let naming =
+            Naming::new(None, Names::new(rules), true).with_write_only([("backup/", true), ("o", false)]);
+        let state = state(&["backup/a", "open"]);
+        for name in [
+            "backup/a",
+            "\\Backup\\A",
+            "bac\u{212a}up/a",
+            "mine",
+            "backup/absent",
+        ] {
+            let asked = NameRequest {
+                name,
+                client: CLIENT,
+                writes: false,
+            };
+            assert_eq!(
+                naming.resolve(&state, asked, &mut |_| {}),
+                Resolution::Refused,
+                "{name}"
+            );
+        }
+        assert_eq!(resolved(&naming, &state, "any").as_deref(), Some("open"));
+    }
+
+    #[test]
+    fn no_spelling_of_a_name_evades_its_users() {
+        let rules = vec![
+            to("^old/", &["phones/"]),
+            rule("^phones/(?<mac>[^.]+)", Action::Keep),
+        ];
+        let users = vec![Vec::new(), vec!["$mac".to_owned(), "admin".to_owned()]];
+        let naming = Naming::new(None, Names::new(rules).with_users(users), true);
+        let state = state(&["phones/aa.cfg", "phones/*.cfg"]);
+        let gets = |name, login: Login| {
+            let asked = NameRequest {
+                name,
+                client: CLIENT,
+                writes: false,
+            };
+            let named = naming.resolve_as(&state, asked, &login, &mut |_| {});
+            assert_eq!(named == Resolution::Refused, login.is_insufficient(), "{name}");
+            matches!(named, Resolution::File(..))
+        };
+        for name in [
+            "phones/aa.cfg",
+            "/PHONES\\AA.cfg",
+            "x/../phones/aa.cfg",
+            "old/aa.cfg",
+        ] {
+            let logins = [
+                Login::default(),
+                Login::of("bb"),
+                Login::of("AA"),
+                Login::of("admin"),
+            ];
+            assert_eq!(
+                logins.map(|login| gets(name, login)),
+                [false, false, true, true],
+                "{name}"
+            );
+        }
+        assert!(
+            !gets("phones/*.cfg", Login::of("bb")),
+            "only the rule can say `*`"
+        );
+        assert!(
+            naming
+                .names
+                .refuse_to_all(&FilePath::try_new("phones/aa.cfg").unwrap())
+        );
+    }
+
+    #[test]
+    fn refusal_stops_uploads_unless_it_would_stop_all_of_their_rule() {
+        let refuse = |pattern| rule(pattern, Action::Refuse);
+        for (rules, prefix, is_taken) in [
+            (vec![refuse("^backup/")], "backup/", true),
+            (
+                vec![to("^srv/", &[""]), refuse("^(keys|backup)/")],
+                "backup/",
+                true,
+            ),
+            (vec![refuse("^backup/")], "", false),
+            (vec![refuse("^backup/a")], "backup/", false),
+            (vec![refuse("^[^.]*$")], "backup/", false),
+            (vec![refuse("^backup/"), refuse("a$")], "backup/", false),
+            (vec![refuse_from("^backup/", "192.0.2.0/24")], "backup/", false),
+            (
+                vec![refuse("^backup/"), to("^own/", &["backup/${address}/"])],
+                "backup/",
+                false,
+            ),
+        ] {
+            let case = format!("{rules:?}, {prefix}");
+            let uploads = Uploads {
+                rules: vec![UploadRule {
+                    prefix: prefix.to_owned(),
+                    overwrite: true,
+                    from: Vec::new(),
+                    leader_only: false,
+                }],
+                bytes_max: 1,
+            };
+            let naming = Naming::new(None, Names::new(rules), false);
+            assert_eq!(
+                naming.of_upload(&uploads, "backup/a", CLIENT).is_some(),
+                is_taken,
+                "{case}"
+            );
+        }
+    }
+
+    #[test]
+    fn file_is_public_only_if_the_client_gets_it_as_it_is() {
+        let mut template = rule("^menu$", Action::Keep);
+        template.terms.tables = Some(Vec::new());
+        let rules = vec![
+            refuse_from("^here", "192.0.2.0/24"),
+            refuse_from("^there", "10.0.0.0/8"),
+            to("^moved$", &["there"]),
+            template,
+        ];
+        let naming = Naming::new(None, Names::new(rules), false);
+        let state = state(&["here", "there", "moved", "menu"]);
+        let names = ["here", "here-not", "there", "there-not", "moved", "menu"];
+        let is_public = |name: &&str| naming.is_public(&state, &FilePath::try_new(name).unwrap(), CLIENT);
+        assert_eq!(
+            names.into_iter().filter(is_public).collect::<Vec<_>>(),
+            ["there", "there-not"]
+        );
+    }
+}

@@ -1,0 +1,509 @@
+//! Drives TFTP uploads on the leader: appends received blocks to partial uploads, and resumes the previous leader's
+//! uploads after a failover.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::error_chain;
+use futures::FutureExt as _;
+use tftp_core::packet::{self, ErrorCode, Request};
+use tftp_core::refusal::Refusal;
+use tftp_core::state::{FileVersion, SessionKey};
+use tftp_core::upload::{End, Output, Upload, UploadParams};
+use tracing::{info, warn};
+
+use super::{Done, Leader};
+use crate::content::ContentError;
+use crate::files::{FAST_UPLOADS_MAX, PartialUpload, PutError, UploadSpec};
+use crate::rules::upload_rate::{TOO_SLOW, UploadRate};
+use crate::rules::uploads::WriteRequest;
+use crate::tftp::open;
+
+/// Maximum number of uploads being received or stored: a site's switches save their configurations at the same moment.
+/// Further requests get ERROR 0.
+const UPLOADS_MAX: usize = 512;
+/// Maximum number of uploads, including finished ones that linger to acknowledge a retransmitted last block.
+const LINGERING_MAX: usize = 2048;
+/// Maximum number of blocks buffered while the previous leader's uploads are being recovered.
+const EARLY_MAX: usize = 64;
+
+/// A running upload.
+struct RunningUpload {
+    id: u64,
+    upload: Upload,
+    partial: Arc<PartialUpload>,
+    since: Duration,
+    rate: UploadRate,
+    /// When the last new block arrived.
+    progressed: Duration,
+}
+
+/// The uploads of this leader.
+#[derive(Default)]
+pub(super) struct IncomingUploads {
+    running: BTreeMap<SessionKey, RunningUpload>,
+    last_id: u64,
+    /// The latest block of each unknown client, buffered during recovery. `None` once recovery has finished.
+    early: Option<BTreeMap<SessionKey, (u16, Vec<u8>)>>,
+    /// A lower bound of the deadlines of all uploads.
+    pub(super) deadline: Option<Duration>,
+}
+
+impl IncomingUploads {
+    /// Large windows take memory, so only the first uploads get one. A retransmitted request gets its former response.
+    fn window_size_max(&self, key: SessionKey) -> u16 {
+        let is_active = |running: &&RunningUpload| !running.upload.lingers();
+        match self.running.get(&key).filter(is_active) {
+            Some(own) => own.partial.spec.window_size,
+            None if self.running.values().filter(is_active).count() < FAST_UPLOADS_MAX => u16::MAX,
+            None => 1,
+        }
+    }
+}
+
+/// The result of an upload's background job.
+pub(super) enum UploadEvent {
+    /// The received data may be acknowledged, and there is room for another window.
+    Room,
+    /// Storing the file has succeeded or failed.
+    Put(Result<FileVersion, PutError>),
+}
+
+impl Leader {
+    pub(super) fn handle_write(&mut self, key: SessionKey, request: &Request, _: &replication::RulesInForce) {
+        let now = self.now();
+        let options = &self.context.settings();
+        if self.context.options.absent.is_some() {
+            let message = "this server is a cache: upload the file to its upstream group";
+            let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
+            return self.refuse(key, &request.path, &refusal);
+        }
+        let Some((name, terms)) = options
+            .naming
+            .of_upload(&options.uploads, &request.path, key.client())
+        else {
+            let message = "uploading a file with this name is not allowed";
+            let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
+            return self.refuse(key, &request.path, &refusal);
+        };
+        let filtered = open::without_ignored_options(request, &terms);
+        let (block_size_max, window_size_max) = open::sizes_max(options, key, &terms);
+        let limits = (
+            block_size_max,
+            window_size_max.min(self.incoming.window_size_max(key)),
+        );
+        let wanted = match options.uploads.check(&filtered, &name, key.client(), limits) {
+            Ok(wanted) => wanted,
+            Err(refusal) => return self.refuse(key, &request.path, &refusal),
+        };
+        if let Some(running) = self.incoming.running.get_mut(&key)
+            && running.partial.spec.path == wanted.path
+            && running.partial.spec.oack == wanted.oack
+            && running.upload.repeated_request(now)
+        {
+            // The client retransmitted its request, because our first response was lost.
+            return self.drain_upload_outputs(key);
+        }
+        // The client has restarted, so discard its previous upload.
+        self.give_up(key);
+        self.displace_slow_upload(now);
+        match self.refuses(&wanted) {
+            Some(refusal) => self.refuse(key, &request.path, &refusal),
+            None => self.begin_upload(key, wanted, now),
+        }
+    }
+
+    /// Evicts one upload that is too slow, if all upload slots are in use.
+    fn displace_slow_upload(&mut self, now: Duration) {
+        let running = self.incoming.running.iter();
+        let mut active = running.filter(|(_, running)| !running.upload.lingers());
+        if active.clone().count() < UPLOADS_MAX {
+            return;
+        }
+        let slow = active.find(|(_, running)| {
+            running.upload.waits_for_client()
+                && running.rate.is_too_slow(now.saturating_sub(running.progressed))
+        });
+        if let Some(key) = slow.map(|(key, _)| *key)
+            && let Some(running) = self.give_up(key)
+        {
+            info!(peer = %key.peer(), file = running.partial.spec.path.as_str(), end = "too_slow", "upload aborted");
+            self.context.options.metrics.tftp_uploaded(
+                &running.partial.spec,
+                running.upload.bytes(),
+                "too_slow",
+            );
+            self.send_error(key, ErrorCode::NotDefined, TOO_SLOW);
+        }
+    }
+
+    fn refuses(&self, wanted: &WriteRequest) -> Option<Refusal> {
+        let busy = |message| Some(Refusal::new(ErrorCode::NotDefined, message, "busy"));
+        let running = &self.incoming.running;
+        let active = running.values().filter(|running| !running.upload.lingers());
+        if active
+            .clone()
+            .any(|running| running.upload.is_heard() && running.partial.spec.path == wanted.path)
+        {
+            return busy("another client is uploading this file: try again later");
+        }
+        if active.count() >= UPLOADS_MAX || running.len() >= LINGERING_MAX {
+            return busy("too many uploads on this server: try again later");
+        }
+        let (replica, naming) = (&self.context.replica, &self.context.settings().naming);
+        let exists = || replica.local(|state| naming.find(state, &wanted.path).is_some());
+        (!wanted.overwrite && exists()).then(exists_already)
+    }
+
+    fn begin_upload(&mut self, key: SessionKey, wanted: WriteRequest, now: Duration) {
+        let terms = wanted.terms;
+        let spec = UploadSpec {
+            key,
+            path: wanted.path,
+            overwrite: wanted.overwrite,
+            netascii: wanted.netascii,
+            declared: wanted.declared,
+            block_size: terms.block_size,
+            window_size: terms.window_size,
+            timeout_ms: terms.timeout.map_or(0, |timeout| {
+                u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)
+            }),
+            oack: wanted.oack,
+            leader_only: wanted.leader_only,
+        };
+        match self.context.options.files.begin_upload(self.term, &spec) {
+            Ok(partial) => {
+                self.context.options.metrics.request("upload_opened");
+                self.context.replica.expect_commit();
+                let upload = Upload::open(terms, self.context.settings().limits, now);
+                self.enter_upload(partial, upload, false);
+            }
+            Err(reason) => {
+                let refusal = Refusal::new(ErrorCode::NotDefined, reason, "busy");
+                self.refuse(key, spec.path.as_str(), &refusal);
+            }
+        }
+    }
+
+    fn enter_upload(&mut self, partial: Arc<PartialUpload>, upload: Upload, is_resumed: bool) {
+        self.incoming.last_id += 1;
+        let (key, id) = (partial.spec.key, self.incoming.last_id);
+        let (files, stored) = (self.context.options.files.clone(), partial.clone());
+        let job = async move {
+            let put = files.put_upload(&stored, is_resumed).await;
+            Done::Uploading(key, id, UploadEvent::Put(put))
+        };
+        self.jobs.push(job.boxed());
+        let since = self.now();
+        let running = RunningUpload {
+            id,
+            upload,
+            partial,
+            since,
+            rate: UploadRate::default(),
+            progressed: since,
+        };
+        self.incoming.running.insert(key, running);
+        self.drain_upload_outputs(key);
+    }
+
+    /// Starts recovering the previous leader's uploads. Blocks from unknown clients are buffered until that has
+    /// finished.
+    pub(super) fn start_upload_recovery(&mut self) {
+        if self.context.settings().uploads.rules.is_empty() {
+            return;
+        }
+        self.incoming.early = Some(BTreeMap::new());
+        let files = self.context.options.files.clone();
+        let job = async move { Done::FoundUploads(files.recover_uploads().await) };
+        self.jobs.push(job.boxed());
+    }
+
+    /// Resumes the recovered uploads, then handles the buffered blocks.
+    pub(super) fn resume_uploads(&mut self, partials: Vec<Arc<PartialUpload>>) {
+        // Behind a Kubernetes Service the client must send first, as for downloads.
+        let speaks = self.context.options.address_moves.is_none();
+        for partial in partials {
+            let (spec, extent) = (&partial.spec, partial.extent());
+            // This client has already started a new upload with this leader.
+            if self.incoming.running.contains_key(&spec.key) {
+                continue;
+            }
+            info!(peer = %spec.key.peer(), file = spec.path.as_str(), bytes = extent.bytes, "resuming an upload");
+            let terms = UploadParams {
+                block_size: spec.block_size,
+                window_size: spec.window_size,
+                timeout: (spec.timeout_ms > 0).then(|| Duration::from_millis(spec.timeout_ms.into())),
+                has_oack: !spec.oack.is_empty(),
+                bytes_max: self.context.settings().uploads.bytes_max,
+            };
+            let (limits, come) = (self.context.settings().limits, (extent.bytes, extent.is_whole));
+            let upload = Upload::resume(terms, limits, come, speaks, self.now());
+            self.context.options.metrics.resumed();
+            self.enter_upload(partial, upload, true);
+        }
+        for (key, (number, payload)) in self.incoming.early.take().into_iter().flatten() {
+            self.handle_block(key, number, &payload);
+        }
+    }
+
+    /// Passes a DATA packet to its upload.
+    pub(super) fn handle_block(&mut self, key: SessionKey, number: u16, payload: &[u8]) {
+        self.egress.routes.note_own_port(key);
+        if self.incoming.running.contains_key(&key) {
+            return self.take_block(key, number, payload);
+        }
+        if let Some(early) = &mut self.incoming.early {
+            if early.len() < EARLY_MAX || early.contains_key(&key) {
+                early.insert(key, (number, payload.to_vec()));
+            }
+            return;
+        }
+        let uploads = self.incoming.running.range(SessionKey::first_of(key.client())..);
+        let uploads = uploads.take_while(|(upload, _)| upload.client() == key.client());
+        let awaiting = uploads.filter(|(_, running)| running.upload.awaits(number));
+        let awaiting: Vec<_> = awaiting.map(|(upload, _)| *upload).collect();
+        let candidates = awaiting.iter().copied();
+        if let Some(upload) = self
+            .egress
+            .routes
+            .find_remapped(key, number, candidates, self.epoch.elapsed())
+        {
+            return self.take_block(upload, number, payload);
+        }
+        // The block may belong to a resumed upload whose source port NAT has changed. Wait for the client to retransmit
+        // the block, which confirms that.
+        if !awaiting.is_empty() {
+            return;
+        }
+        // Only uploads send DATA to a server, so this block belongs to an upload that was lost or has ended.
+        if !self.context.settings().uploads.rules.is_empty() && open::may_respond(&key) {
+            let message = "unknown or expired upload: send the file again";
+            self.send_error(key, ErrorCode::UnknownTransferId, message);
+        }
+    }
+
+    fn take_block(&mut self, key: SessionKey, number: u16, payload: &[u8]) {
+        let now = self.now();
+        let Some(running) = self.incoming.running.get_mut(&key) else {
+            return;
+        };
+        if running.upload.data(number, payload.len(), now) {
+            let waited = now.saturating_sub(std::mem::replace(&mut running.progressed, now));
+            running.rate.record(waited, payload.len() as u64);
+            running.partial.append(payload);
+            self.context.options.metrics.uploaded_bytes(payload.len() as u64);
+        }
+        self.drain_upload_outputs(key);
+    }
+
+    /// Passes an ERROR packet to its upload. Returns false if this client has no upload.
+    pub(super) fn handle_upload_error(&mut self, key: SessionKey, code: u16) -> bool {
+        let Some(running) = self.incoming.running.get_mut(&key) else {
+            return false;
+        };
+        running.upload.peer_error(code);
+        self.drain_upload_outputs(key);
+        true
+    }
+
+    pub(super) fn finish_upload_job(&mut self, key: SessionKey, id: u64, progress: UploadEvent) {
+        let now = self.now();
+        let Some(running) = self
+            .incoming
+            .running
+            .get_mut(&key)
+            .filter(|running| running.id == id)
+        else {
+            return;
+        };
+        match progress {
+            UploadEvent::Room => running.upload.room(now),
+            UploadEvent::Put(Ok(version)) => {
+                info!(
+                    peer = %key.peer(),
+                    file = running.partial.spec.path.as_str(),
+                    bytes = version.size,
+                    seconds = (now - running.since).as_secs_f64(),
+                    "file uploaded"
+                );
+                self.context
+                    .options
+                    .metrics
+                    .tftp_uploaded(&running.partial.spec, version.size, "complete");
+                running.upload.stored(now);
+                if running.partial.spec.netascii {
+                    // Other members drop their partial copy when its hash appears in a committed file. Decoding
+                    // netascii changes the hash, so such an upload must be discarded explicitly.
+                    let partial = running.partial.clone();
+                    self.discard_upload(partial);
+                }
+            }
+            UploadEvent::Put(Err(error)) => {
+                let path = running.partial.spec.path.clone();
+                self.give_up(key);
+                warn!(
+                    peer = %key.peer(), file = path.as_str(), error = %error_chain(&error),
+                    "upload not stored: the client must send the file again"
+                );
+                self.context.options.metrics.uploaded("not_stored");
+                let refusal = not_stored(&error);
+                return self.send_error(key, refusal.code, &refusal.message);
+            }
+        }
+        self.drain_upload_outputs(key);
+    }
+
+    /// Fires the timers of the uploads that are due.
+    pub(super) fn fire_uploads(&mut self) {
+        let now = self.now();
+        if self.incoming.deadline.is_none_or(|deadline| deadline > now) {
+            return;
+        }
+        let is_due = |running: &RunningUpload| running.upload.deadline() <= now;
+        let due: Vec<_> = self
+            .incoming
+            .running
+            .iter()
+            .filter(|(_, running)| is_due(running))
+            .map(|(key, _)| *key)
+            .collect();
+        for key in due {
+            if let Some(running) = self.incoming.running.get_mut(&key) {
+                running.upload.fire(now);
+                self.drain_upload_outputs(key);
+            }
+        }
+        self.incoming.deadline = self
+            .incoming
+            .running
+            .values()
+            .map(|running| running.upload.deadline())
+            .min();
+    }
+
+    fn drain_upload_outputs(&mut self, key: SessionKey) {
+        while let Some(running) = self.incoming.running.get_mut(&key)
+            && let Some(output) = running.upload.poll_output()
+        {
+            match output {
+                Output::SendOack => {
+                    let partial = running.partial.clone();
+                    let oack = &partial.spec.oack;
+                    self.egress.send(key, oack, oack.len());
+                }
+                Output::SendAck(number) => self.egress.send(key, &packet::encode_ack(number), 4),
+                Output::MakeRoom => self.make_room(key),
+                Output::Store => running.partial.end(),
+                Output::Closed(end) => self.end_upload(key, end),
+            }
+        }
+        if let Some(running) = self.incoming.running.get(&key) {
+            let deadline = running.upload.deadline();
+            let earlier = self.incoming.deadline.is_none_or(|known| deadline < known);
+            if earlier {
+                self.incoming.deadline = Some(deadline);
+            }
+        }
+    }
+
+    fn make_room(&mut self, key: SessionKey) {
+        let now = self.now();
+        let Some(running) = self.incoming.running.get_mut(&key) else {
+            return;
+        };
+        let (files, partial, id) = (
+            self.context.options.files.clone(),
+            running.partial.clone(),
+            running.id,
+        );
+        let mut safe = async move { files.wait_until_ackable(&partial).await }.boxed();
+        if (&mut safe).now_or_never().is_some() {
+            return running.upload.room(now);
+        }
+        let job = safe.map(move |()| Done::Uploading(key, id, UploadEvent::Room));
+        self.jobs.push(job.boxed());
+    }
+
+    /// Removes an upload, and discards its data on all members.
+    fn give_up(&mut self, key: SessionKey) -> Option<RunningUpload> {
+        let running = self.incoming.running.remove(&key)?;
+        self.egress.routes.forget(key);
+        self.discard_upload(running.partial.clone());
+        Some(running)
+    }
+
+    fn discard_upload(&mut self, partial: Arc<PartialUpload>) {
+        let files = self.context.options.files.clone();
+        let job = async move {
+            files.discard_upload(&partial).await;
+            Done::Forgotten
+        };
+        self.jobs.push(job.boxed());
+    }
+
+    fn end_upload(&mut self, key: SessionKey, end: End) {
+        let Some(running) = self.give_up(key) else {
+            return;
+        };
+        let (name, error) = match end {
+            // Already counted and logged when the file was stored.
+            End::Complete => return,
+            End::ClientError { .. } => ("client_error", None),
+            End::Idle => ("idle", None),
+            End::TooLarge => (
+                "too_large",
+                Some((ErrorCode::DiskFull, "the file is too large for this server")),
+            ),
+            End::BlockTooLong => (
+                "malformed",
+                Some((
+                    ErrorCode::IllegalOperation,
+                    "the block exceeds the negotiated block size",
+                )),
+            ),
+        };
+        info!(peer = %key.peer(), file = running.partial.spec.path.as_str(), bytes = running.upload.bytes(), end = name, "upload aborted");
+        self.context
+            .options
+            .metrics
+            .tftp_uploaded(&running.partial.spec, running.upload.bytes(), name);
+        if let Some((code, message)) = error {
+            self.send_error(key, code, message);
+        }
+    }
+}
+
+fn exists_already() -> Refusal {
+    let message = "the file already exists and may not be overwritten";
+    Refusal::new(ErrorCode::FileExists, message, "exists")
+}
+
+fn not_stored(error: &PutError) -> Refusal {
+    let (code, message) = match error {
+        PutError::Exists => return exists_already(),
+        PutError::Faulty(reason) => (ErrorCode::NotDefined, reason.as_str()),
+        PutError::TooLarge { .. } | PutError::TooManyFiles { .. } => {
+            (ErrorCode::DiskFull, "the server's storage limit is reached")
+        }
+        PutError::Store(ContentError::DiskFull { .. }) => (
+            ErrorCode::DiskFull,
+            "the server's disk is full: free some space there",
+        ),
+        PutError::SizeDiffers { .. } => (
+            ErrorCode::NotDefined,
+            "the size of the file differs from the declared tsize",
+        ),
+        PutError::Receive(_)
+        | PutError::HashDiffers { .. }
+        | PutError::OfAnother
+        | PutError::Store(_)
+        | PutError::NoQuorum { .. }
+        | PutError::Propose(_) => (
+            ErrorCode::NotDefined,
+            "the file could not be stored now: send it again",
+        ),
+    };
+    Refusal::new(code, message, "not_stored")
+}
