@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use super::contents::{Content, ContentDigest};
 #[cfg(feature = "kv")]
-pub(super) use super::etcd::read as read_etcd_snapshot;
+pub(super) use kv::etcd_import::read as read_etcd_snapshot;
 
 /// Decodes the state as a member would. A valid checksum does not prove that this version can read it.
 pub fn verify_state(service: ServiceKind, backup: &Backup) -> anyhow::Result<()> {

@@ -52,7 +52,7 @@ impl Args {
         let service = self.target.service_or(ServiceKind::Kv).await?;
         // A scheduled job would put a restored drill into the original's archive, as its successor.
         if self.target.admin().is_none() && self.target.dir().is_none() {
-            crate::group::expect_no_local_rival(service)?;
+            member::group::expect_no_local_rival(service)?;
         }
         Ok(service)
     }
@@ -82,7 +82,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 /// A private directory for what is downloaded from an archive.
 pub(crate) fn scratch() -> anyhow::Result<tempfile::TempDir> {
     tempfile::tempdir()
-        .or_else(|error| tempfile::tempdir_in(crate::group::POD_VOLUME).map_err(|_| error))
+        .or_else(|error| tempfile::tempdir_in(member::group::POD_VOLUME).map_err(|_| error))
         .context("creating a temporary directory; TMPDIR says where")
 }
 

@@ -20,16 +20,16 @@ pub enum Command {
     Config(crate::config::Args),
     /// Store, read, list and remove the files of a TFTP group.
     #[cfg(feature = "tftp")]
-    Files(crate::files::Args),
+    Files(tftp::commands::files::Args),
     /// List, show, import, assign and remove the boot profiles of a TFTP group.
     #[cfg(feature = "tftp")]
-    Profiles(crate::profiles::Args),
+    Profiles(tftp::commands::profiles::Args),
     /// Show which device requested which file from a TFTP group; list, show, import and change its boot devices.
     #[cfg(feature = "tftp")]
-    Devices(crate::devices::Args),
+    Devices(tftp::commands::devices::Args),
     /// List a chat hub's users and bans, and moderate it.
     #[cfg(feature = "adc")]
-    Adc(crate::adc::Args),
+    Adc(adc::commands::Args),
     /// List, remove or replace members, or transfer leadership.
     Members(crate::members::Args),
     /// Read and change the key-value store.
@@ -37,7 +37,7 @@ pub enum Command {
     /// Exit status: 0 done, found or queued; 1 nothing changed or not found; 2 usage error; 3 timed out, and the
     /// request never takes effect; 4 outcome not known yet; 5 refused, or no member reached.
     #[cfg(feature = "kv")]
-    Kv(crate::kv::Args),
+    Kv(kv::commands::Args),
     /// Back up a running group of any service to a file or an archive; list or remove backups.
     Backup(crate::backup::Args),
     /// List the changes in an archive with continuous backup, to find the moment before a mistake. Shows no values.
@@ -58,18 +58,18 @@ impl Command {
                 Self::Status(args) => crate::status::run(args).await,
                 Self::Config(args) => crate::config::run(args, check).await,
                 #[cfg(feature = "tftp")]
-                Self::Files(args) => progress::shown(crate::files::run(args))
+                Self::Files(args) => progress::shown(tftp::commands::files::run(args))
                     .await
                     .map(|()| ExitCode::SUCCESS),
                 #[cfg(feature = "tftp")]
-                Self::Profiles(args) => crate::profiles::run(args).await.map(|()| ExitCode::SUCCESS),
+                Self::Profiles(args) => tftp::commands::profiles::run(args).await.map(|()| ExitCode::SUCCESS),
                 #[cfg(feature = "tftp")]
-                Self::Devices(args) => crate::devices::run(args).await.map(|()| ExitCode::SUCCESS),
+                Self::Devices(args) => tftp::commands::devices::run(args).await.map(|()| ExitCode::SUCCESS),
                 #[cfg(feature = "adc")]
-                Self::Adc(args) => crate::adc::run(args).await.map(|()| ExitCode::SUCCESS),
+                Self::Adc(args) => adc::commands::run(args).await.map(|()| ExitCode::SUCCESS),
                 Self::Members(args) => crate::members::run(args).await.map(|()| ExitCode::SUCCESS),
                 #[cfg(feature = "kv")]
-                Self::Kv(args) => crate::kv::run(args).await,
+                Self::Kv(args) => kv::commands::run(args).await,
                 Self::Backup(args) => progress::shown(crate::backup::run(args))
                     .await
                     .map(|()| ExitCode::SUCCESS),

@@ -33,8 +33,9 @@ use operator_api::config::{Durability, ServiceKind, Timing};
 use operator_api::membership::Initialization;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use member::group;
 
-use crate::{group, output};
+use crate::output;
 use agent::MemberTemplate;
 pub use command::Command;
 use directory::Directory;

@@ -16,10 +16,9 @@ use operator_api::admin::{ListedCache, Phi, Role};
 use operator_api::verdict::{Finding, GroupHealth, Verdict};
 use operator_api::{MemberStatus, ServiceKind};
 use serde::Serialize;
+use member::group::{self, GroupDescription, MemberAddress};
 
-use crate::group::{self, GroupDescription, MemberAddress};
-use crate::output;
-use crate::table;
+use crate::{output, table};
 use crate::target::Target;
 
 /// The arguments of `quorate-agent status`.

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use admin_client::leader::Leader;
 use operator_api::ServiceKind;
-
-use crate::group;
+use member::group;
 
 /// The command-line options that select a group.
 #[derive(Debug, Clone, clap::Args)]

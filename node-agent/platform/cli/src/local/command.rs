@@ -13,7 +13,7 @@ pub enum Command {
     Local(crate::local::Args),
     /// Boot machines over the network: store a profile and assign it to them. Without a group, also run a boot server.
     #[cfg(feature = "tftp")]
-    Boot(crate::local::boot::Args),
+    Boot(tftp::commands::standalone::Args),
     /// Restore a backup or an etcd snapshot as a new group on this machine, or verify it.
     Restore(crate::local::restore::command::Args),
 }
@@ -25,7 +25,7 @@ impl Command {
             match self {
                 Self::Local(args) => crate::local::run(args).await.map(|()| ExitCode::SUCCESS),
                 #[cfg(feature = "tftp")]
-                Self::Boot(args) => crate::local::boot::run(args).await.map(|()| ExitCode::SUCCESS),
+                Self::Boot(args) => tftp::commands::standalone::run(args).await.map(|()| ExitCode::SUCCESS),
                 Self::Restore(args) => crate::local::restore::command::run(args)
                     .await
                     .map(|()| ExitCode::SUCCESS),

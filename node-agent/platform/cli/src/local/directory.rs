@@ -1,10 +1,10 @@
 //! The data directory of `local`. All groups in it share one lock, one token and one `group.json`.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::fs::{self, File, OpenOptions, TryLockError};
 
 use anyhow::{Context, bail};
 use base::atomic::Fsync;
@@ -13,8 +13,7 @@ use operator_api::config::ServiceKind;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::group::{GroupDescription, MemberAddress};
+use member::group::{GroupDescription, MemberAddress};
 
 /// The directory, locked by this process.
 #[derive(Debug)]

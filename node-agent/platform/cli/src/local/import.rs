@@ -12,7 +12,7 @@ use admin_client::leader::Leader;
 #[cfg(feature = "tftp")]
 pub(crate) async fn import(leader: Leader, root: PathBuf) -> anyhow::Result<String> {
     let source = Some(operator_api::config::LOCAL_ROOT);
-    let imported = crate::files::import::import(&leader, &root, source).await?;
+    let imported = tftp::commands::files::import::import(&leader, &root, source).await?;
     Ok(imported.summary(&root))
 }
 

@@ -9,20 +9,20 @@
 //! DIR/tftp-0/           config.json, data/, log, log.1
 //! ```
 
-use std::fs::{self, OpenOptions};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::fs::{self, OpenOptions};
 
 use anyhow::{Context, bail};
 use operator_api::MemberStatus;
 use operator_api::config::{MemberConfig, ServiceKind};
 use operator_api::membership::{Initialization, WantedMember};
 use serde::{Deserialize, Serialize};
+use member::group::MemberAddress;
 
 use super::directory::{Directory, read_if_present, remove_dir, write_durably};
 use super::options::Options;
-use crate::group::MemberAddress;
 
 /// The settings that are saved in the directory. The ports cannot change, because the group's membership records them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use operator_api::config::{Durability, ServiceKind, Timing};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use member::service::local::ServiceOptions;
 
 use super::Args;
-use crate::local::services::ServiceOptions;
 
 /// The options of a group, as saved in the directory. `None` means the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +79,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::local::services::{LocalMember, local_config};
+    use member::service::local::{LocalMember, local_config};
 
     #[derive(Debug, Parser)]
     struct Cli {

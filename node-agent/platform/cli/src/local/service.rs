@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use operator_api::config::{ServiceKind, ServiceSettings};
 use serde_json::{Map, Value};
+use member::service::local::{self as services, LocalMember};
 
 use super::layout::MemberLayout;
-use crate::local::services::{self, LocalMember};
 
 /// A service and its resolved options.
 #[derive(Debug, Clone)]

@@ -13,9 +13,9 @@ use operator_api::config::{Endpoint, LogFormat, MemberConfig, ServiceKind};
 use serde_json::Map;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
+use member::service::local::{self as services, LocalMember};
 
 use crate::local::directory::Directory;
-use crate::local::services::{self, LocalMember};
 
 /// Restores the backup, and waits until the group serves. The group listens on loopback only.
 pub(super) async fn trial(file: &Path, service: ServiceKind) -> anyhow::Result<()> {

@@ -7,9 +7,9 @@ use admin_client::AdminClient;
 use anyhow::ensure;
 use futures::future::join_all;
 use operator_api::{MemberStatus, ServiceKind};
+use member::group::{self, GroupDescription, MemberAddress};
 
 use super::{ask, listing};
-use crate::group::{self, GroupDescription, MemberAddress};
 use crate::target::Target;
 
 /// The rows of each selected directory, or those of a remote group, which has no directory.

@@ -9,8 +9,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use replication::{BackupHeader, MemberInfo};
 use serde_json::json;
+use tftp::routes::{Author, ByteStream, FileError};
 
-use super::files::{Author, ByteStream, FileError, FileView};
+use crate::admin::FileView;
 use super::*;
 
 /// A fake Raft node that leads or follows, and records the calls that it gets.

@@ -71,7 +71,7 @@ mod tests {
 
     use super::*;
     use crate::admin::fake::Setup;
-    use crate::admin::files::FileError;
+    use tftp::routes::FileError;
 
     fn restricted() -> FileView {
         FileView::Only(Box::new(|path| path != "secret"))

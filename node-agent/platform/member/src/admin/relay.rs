@@ -13,7 +13,7 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use http_body_util::BodyExt as _;
 
-use super::files::ensure_token;
+use crate::admin::ensure_token;
 use super::routes::Call;
 use super::{ErrorResponse, Outcome, Reader};
 

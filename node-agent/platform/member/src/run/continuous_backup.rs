@@ -1,0 +1,285 @@
+//! Runs continuous backup while this member leads. Every member measures the lag and keeps the unarchived log, because
+//! each may be the next leader.
+
+use std::collections::VecDeque;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::{Archiver, ContentSource, LocalMember, archive_id};
+use base::StateFile;
+use base::atomic::Fsync;
+use operator_api::config::{ContinuousBackup, Deployment, MemberConfig};
+use operator_api::verdict::ContinuousStatus;
+use replication::{Role, Shutdown};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+
+use crate::config::LiveConfig;
+
+/// The task that follows the option `continuousBackup` and this member's role.
+pub(super) struct ContinuousTask {
+    stop: Shutdown,
+    task: JoinSet<()>,
+}
+
+struct Supervisor {
+    live: LiveConfig,
+    files: Option<Arc<dyn ContentSource>>,
+    status: watch::Sender<Option<ContinuousStatus>>,
+    options: Option<ContinuousBackup>,
+    /// At most one archiver, so that a stalled file server costs one thread.
+    archiver: JoinSet<()>,
+    stop_archiver: Shutdown,
+    /// Applied indexes that are not archived yet, each with the time at which it was first seen.
+    pending: VecDeque<(u64, Instant)>,
+    origin: crate::health::Origin,
+    copy: CopyRecord,
+}
+
+/// The content of [`COPY_FILE`].
+#[derive(Debug, PartialEq, Eq)]
+enum CopyRecord {
+    Absent,
+    /// This group was not restored from this archive.
+    Of(Uuid, String),
+    /// The file may name any group and archive.
+    Unreadable,
+}
+
+impl CopyRecord {
+    fn read(data_dir: &Path) -> Self {
+        match StateFile::<(Uuid, String)>::new(data_dir, COPY_FILE).read() {
+            Ok(Some((group, place))) => Self::Of(group, place),
+            Ok(None) => Self::Absent,
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the file, so this group counts as a copy");
+                Self::Unreadable
+            }
+        }
+    }
+}
+
+impl ContinuousTask {
+    pub(super) fn start(
+        live: LiveConfig,
+        files: Option<Arc<dyn ContentSource>>,
+        status: watch::Sender<Option<ContinuousStatus>>,
+        origin: crate::health::Origin,
+    ) -> Self {
+        let supervisor = Supervisor {
+            origin,
+            copy: CopyRecord::read(&live.own().data_dir),
+            live,
+            files,
+            status,
+            options: None,
+            archiver: JoinSet::new(),
+            stop_archiver: Shutdown::new(),
+            pending: VecDeque::new(),
+        };
+        let stop = Shutdown::new();
+        Self {
+            task: JoinSet::from_iter([supervisor.run(stop.clone())]),
+            stop,
+        }
+    }
+
+    /// Archives the last entries, unless that takes longer than [`Archiver::FLUSH_TIMEOUT`].
+    pub(super) async fn finish(mut self) {
+        self.stop.request();
+        timeout(Archiver::FLUSH_TIMEOUT, self.task.join_next()).await.ok();
+    }
+}
+
+impl Supervisor {
+    async fn run(mut self, stop: Shutdown) {
+        let (mut configs, mut roles) = (self.live.watch(), self.live.node().watch_roles());
+        loop {
+            let wanted = configs.borrow_and_update().config.continuous_backup.clone();
+            self.follow(wanted);
+            tokio::select! {
+                () = stop.requested() => break,
+                Ok(()) = configs.changed() => {}
+                Ok(()) = roles.changed() => {}
+                () = base::next_tick(SAMPLE_INTERVAL), if self.options.is_some() => {}
+            }
+        }
+        self.stop_archiver.request();
+        self.archiver.join_next().await;
+    }
+
+    fn follow(&mut self, wanted: Option<ContinuousBackup>) {
+        let seen = self.live.node().status();
+        let led = seen.group_id.filter(|_| seen.role == Role::Leader);
+        if led.is_none() || wanted != self.options {
+            self.stop_archiver.request();
+        }
+        self.archiver.try_join_next();
+        if self.archiver.is_empty() {
+            self.configure(wanted);
+            let is_restored_elsewhere = seen.group_id.is_some_and(|group| self.may_be_copy(group));
+            if let Some((group, mut options)) = led.filter(|_| self.has_config()).zip(self.options.clone()) {
+                let own = self.live.own();
+                options.adopt_archive &= !is_restored_elsewhere || self.is_option_own(seen.node_id);
+                let archiver = Archiver {
+                    member: LocalMember {
+                        node: self.live.node().clone(),
+                        service: own.service.kind(),
+                        group,
+                        files: self.files.clone(),
+                    },
+                    is_restored_elsewhere,
+                    options,
+                    must_exist: own.deployment() != Deployment::Pod,
+                    status: self.status.clone(),
+                };
+                self.stop_archiver = Shutdown::new();
+                let stop = self.stop_archiver.clone();
+                self.archiver.spawn_blocking(move || archiver.run(&stop));
+            }
+        }
+        self.measure(seen.applied_index);
+    }
+
+    /// Whether the group was restored from elsewhere than its archive. If the group has no record of its origin, this
+    /// member's restore options decide, and it remembers them for a restart without them.
+    fn may_be_copy(&mut self, group: Uuid) -> bool {
+        let Some(options) = &self.options else {
+            return false;
+        };
+        let (own, place) = (self.live.own(), &options.archive.place);
+        if let Some(is_same) = self
+            .origin
+            .is_from(&archive_id(&options.archive), &self.live.node().status())
+        {
+            return !is_same && own.deployment() == Deployment::Machine;
+        }
+        let current = CopyRecord::Of(group, place.clone());
+        if self.copy != current && is_restored_elsewhere(&own, options) {
+            let (file, record) = (StateFile::new(&own.data_dir, COPY_FILE), (group, place.clone()));
+            tokio::task::spawn_blocking(move || {
+                if let Err(error) = file.write(&record, Fsync::Yes) {
+                    tracing::warn!(%error, "cannot record that this group may be a copy: keep the restore options");
+                }
+            });
+            self.copy = current;
+            return true;
+        }
+        self.copy == current || self.copy == CopyRecord::Unreadable
+    }
+
+    /// Whether an administrator gave `continuousBackup` to this restored group, and not only to the original.
+    fn is_option_own(&self, node_id: Option<u64>) -> bool {
+        // The node IDs of a restored group count from the time of the restore in microseconds.
+        let is_changed = |id: u64| {
+            let later = self
+                .live
+                .history()
+                .into_iter()
+                .filter(|revision| revision.unix_ms >= id / 1000);
+            later
+                .flat_map(|revision| revision.changed)
+                .any(|option| option == "continuousBackup")
+        };
+        self.live.own().continuous_backup == self.options || node_id.is_some_and(is_changed)
+    }
+
+    /// Whether this leader has the newest configuration. A base backup from before the first would lack the access rules.
+    fn has_config(&self) -> bool {
+        let node = self.live.node();
+        node.lease().is_valid() && node.config().borrow().newest().is_some()
+    }
+
+    fn configure(&mut self, wanted: Option<ContinuousBackup>) {
+        let place = |options: &Option<ContinuousBackup>| {
+            options.as_ref().map(|options| options.archive.place.clone())
+        };
+        if place(&wanted) != place(&self.options) {
+            self.status
+                .send_replace(wanted.as_ref().map(|_| ContinuousStatus::default()));
+            self.pending.clear();
+        }
+        self.options = wanted;
+    }
+
+    fn measure(&mut self, applied: u64) {
+        self.status.send_modify(|status| {
+            self.live
+                .node()
+                .keep_log_after(status.as_ref().map(|status| status.archived_index));
+            let Some((status, options)) = status.as_mut().zip(self.options.as_ref()) else {
+                return;
+            };
+            let is_full = self.pending.len() == SAMPLES_MAX;
+            match self.pending.back_mut() {
+                Some((index, _)) if is_full || *index == applied => *index = applied,
+                _ => self.pending.push_back((applied, Instant::now())),
+            }
+            self.pending.retain(|(index, _)| *index > status.covered_index);
+            status.lag_seconds = self
+                .pending
+                .front()
+                .map_or(0, |(_, since)| since.elapsed().as_secs());
+            status.loss_seconds_max = options.loss_seconds_max;
+        });
+    }
+}
+
+/// A pod's resource names its archive, whereas a machine inherits the option from the backup.
+fn is_restored_elsewhere(own: &MemberConfig, options: &ContinuousBackup) -> bool {
+    let source = own
+        .restore_archived
+        .as_ref()
+        .map(|from| archive_id(&from.archive));
+    let is_same = source == Some(archive_id(&options.archive));
+    own.deployment() == Deployment::Machine && own.restore_from.is_some() && !is_same
+}
+
+impl Drop for Supervisor {
+    fn drop(&mut self) {
+        self.stop_archiver.request();
+    }
+}
+
+/// In the data directory: the group, and the archive that it was not restored from.
+const COPY_FILE: &str = "restored-elsewhere.json";
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+/// Later samples join the last one, which can only overstate the lag.
+const SAMPLES_MAX: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bucket_of_the_same_name_on_another_server_is_another_archive() {
+        let bucket = |endpoint: &str| serde_json::json!({"place": "s3://backups", "endpoint": endpoint});
+        let mut own = operator_api::config::group::placeholder(operator_api::ServiceKind::Tftp);
+        own["restoreFrom"] = "/data/backup".into();
+        own["restoreArchived"] = serde_json::json!({"archive": bucket("https://original.test/")});
+        let own: MemberConfig = serde_json::from_value(own).unwrap();
+        for (endpoint, expected) in [("https://original.test", false), ("https://mirror.test", true)] {
+            let options = ContinuousBackup::new(serde_json::from_value(bucket(endpoint)).unwrap());
+            assert_eq!(is_restored_elsewhere(&own, &options), expected, "{endpoint}");
+        }
+    }
+
+    #[test]
+    fn damaged_record_of_a_copy_does_not_count_as_absent() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(CopyRecord::read(dir.path()), CopyRecord::Absent);
+        let whole = format!(r#"["{}","/backups"]"#, Uuid::max());
+        for (text, expected) in [
+            (&whole[..], CopyRecord::Of(Uuid::max(), "/backups".to_owned())),
+            (&whole[..9], CopyRecord::Unreadable),
+            ("", CopyRecord::Unreadable),
+        ] {
+            std::fs::write(dir.path().join(COPY_FILE), text).unwrap();
+            assert_eq!(CopyRecord::read(dir.path()), expected);
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Connects the key-value service to the agent: its options, its metrics, and its part of the status.
+
+mod cache;
+mod gauges;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use kv_core::Policy;
+use kv_server::server::{LiveSettings, StatusHandle, load_tokens};
+use kv_server::{AccessFiles, Kv, Metrics, Options};
+use member::config::{Effective, LiveConfig};
+use operator_api::Bytes;
+use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvSettings, ServiceSettings};
+use replication::Service as _;
+use tokio::sync::watch;
+use tracing::warn;
+use member::service::{Inputs, Member, Started, serve, start_node};
+
+use gauges::Gauges;
+
+const TOKENS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The part of the member's health that the client ports' TLS files make up.
+const TLS_FILES: &str = "client TLS files";
+
+/// Starts the node and prepares the service.
+pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
+    let (node, replica, config) = start_node::<Kv>(member.setup).await?;
+    let effective = config.effective();
+    let (kv, registry) = (of(&effective)?, member.registry);
+    let socket = member
+        .sockets
+        .take_tcp_listener(0)
+        .context("taking the client socket passed by the parent")?;
+    let passed = socket.as_ref().map(std::net::TcpListener::local_addr).transpose();
+    let client_address = passed
+        .context("reading the address of the passed socket")?
+        .unwrap_or(kv.listen);
+    let cache = match member.cache {
+        Some(terms) => Some(cache::follow(terms, &node, &effective.config).await?),
+        None => None,
+    };
+    let (updates, live) = watch::channel(live_settings(Inputs::all(&effective))?);
+    let shown = StatusHandle::default();
+    let metrics = Metrics::register(registry, shown.clone()).context("registering metrics")?;
+    let options = Options {
+        listen: client_address,
+        socket,
+        cache: cache.as_ref().map(|(cache, _)| cache.clone()),
+        member_listen: kv.member_listen,
+        live: live.clone(),
+        outbox_file: member.data_dir.join("outbox"),
+        access: access_files(kv),
+        metrics,
+        shown: shown.clone(),
+    };
+    let gauges = Gauges::new(replica.clone(), live.clone())?;
+    registry
+        .register(Box::new(gauges))
+        .context("registering metrics")?;
+    let (state, member_address, limits) = (replica.clone(), kv.member_listen, live);
+    let served = serve(Kv::serve(options, replica.clone(), member.until));
+    let (running, checked) = (shown.clone(), check_access_files(config.clone(), shown.clone()));
+    let started = Started {
+        node,
+        config,
+        reconfigure: Arc::new(move |effective| {
+            let live = live_settings(Inputs::all(effective))?;
+            updates.send_replace(live.clone());
+            running.enforce_tokens(&live);
+            Ok(())
+        }),
+        upstream: None,
+        serving: Box::pin(async {
+            tokio::select! {
+                ended = served => ended,
+                never = checked => match never {},
+            }
+        }),
+        client_address: client_address.to_string(),
+        ports: vec![kv_server::server::MEMBER_PORT],
+        detail: Arc::new(move || {
+            let quota_bytes = limits.borrow().quota_bytes;
+            kv_server::server::detail(&state, member_address, quota_bytes, &shown)
+        }),
+        lacks: Arc::new(|| None),
+        files: None,
+        devices: None,
+        contents: None,
+        handlers: member::admin::Handlers::default(),
+    };
+    match cache {
+        Some(cache) => cache::shown(cache, replica, started, registry),
+        None => Ok(started),
+    }
+}
+
+/// Keeps the access alarm raised while the member's own tokens file is invalid. The group refuses to store such a file, so
+/// the service never sees it. Also shows in the verdict that a revocation list or a certificate is not in force.
+async fn check_access_files(config: LiveConfig, shown: StatusHandle) -> Infallible {
+    loop {
+        base::next_tick(TOKENS_CHECK_INTERVAL).await;
+        let differing = config.compare_revocations(shown.revocations());
+        match shown.certificate_alarm().or(differing) {
+            Some(alarm) => config.node().health().trouble(TLS_FILES, alarm),
+            None => config.node().health().well(TLS_FILES),
+        }
+        if let ServiceSettings::Kv(own) = &config.own().service {
+            let file = own.tokens_file.clone();
+            let check = move || load_tokens(file.as_deref().filter(|file| file.exists())?.into()).err();
+            shown.report_tokens_file(base::blocking(check).await.unwrap_or_default());
+        }
+    }
+}
+
+pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<()> {
+    live_settings(inputs).map(drop)
+}
+
+fn of(effective: &Effective) -> anyhow::Result<&KvSettings> {
+    match &effective.config.service {
+        ServiceSettings::Kv(kv) => Ok(kv),
+        other => Err(anyhow!("field service.kind cannot change to {}", other.kind())),
+    }
+}
+
+fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
+    let kv = of(inputs.effective)?;
+    let (limits, is_cache) = (&kv.limits, inputs.effective.config.cache.is_some());
+    let tokens = inputs.get("service.tokensFile", kv.tokens_file.as_ref());
+    Ok(LiveSettings {
+        value_bytes_max: usize::try_from(limits.value_bytes_max.0).context("kv option valueBytesMax")?,
+        // An edge cache is limited by its own budget, not by the group's quota.
+        quota_bytes: if is_cache {
+            u64::MAX
+        } else {
+            quota(limits.storage_bytes_max)
+        },
+        connections_max: usize::try_from(limits.connections_max).context("kv option connectionsMax")?,
+        doubt: Duration::from_secs(limits.unknown_after_seconds.into()),
+        policies: kv
+            .conflicts
+            .iter()
+            .map(|some| (some.prefix.clone(), policy(some.policy)))
+            .collect(),
+        tokens: tokens.map(load_tokens).transpose().map_err(|why| anyhow!(why))?,
+        etcd: Arc::new(kv_server::server::EtcdSettings {
+            history_kept_for: (limits.history_seconds > 0)
+                .then(|| Duration::from_secs(limits.history_seconds.into())),
+            history_bytes_max: Some(limits.history_bytes_max.0.min(KV_STORAGE_BYTES_MAX.0))
+                .filter(|bytes| *bytes > 0),
+            transaction_ops_max: limits.transaction_ops_max as usize,
+            progress_interval: Duration::from_secs(limits.progress_notify_seconds.into()),
+            client_url: limits.advertised_client_url.clone(),
+            cors_origins: limits.cors_origins.clone(),
+            user_token_ttl: limits
+                .user_token_seconds
+                .map(|seconds| Duration::from_secs(seconds.get().into())),
+            allowed_client_hostnames: limits.allowed_client_hostnames.clone(),
+            client_crl_file: kv.client_crl_file.clone(),
+            metrics_listen: kv.metrics_listen,
+        }),
+    })
+}
+
+/// The store's quota in bytes, capped at the supported maximum. Earlier versions accepted any value, so a configuration
+/// may exceed it.
+fn quota(wanted: Bytes) -> u64 {
+    if wanted > KV_STORAGE_BYTES_MAX {
+        warn!(
+            "storageBytesMax is {wanted}, but a store may hold {KV_STORAGE_BYTES_MAX} at most, so this \
+             member uses that limit. A larger state could neither be sent to a new member nor be \
+             restored from a backup"
+        );
+    }
+    wanted.min(KV_STORAGE_BYTES_MAX).0
+}
+
+// A full store must fit into a snapshot, including its MVCC history, which adds up to a quarter of the quota.
+const _: () = assert!(KV_STORAGE_BYTES_MAX.0 / 4 * 5 < replication::STATE_BYTES_MAX);
+
+fn access_files(kv: &KvSettings) -> AccessFiles {
+    let tls = kv.tls.as_ref();
+    AccessFiles {
+        tls: tls.map(|tls| (tls.cert_file.clone(), tls.key_file.clone())),
+        client_ca: kv.client_ca_file.clone(),
+    }
+}
+
+const fn policy(policy: KvConflictPolicy) -> Policy {
+    match policy {
+        KvConflictPolicy::Arrival => Policy::Arrival,
+        KvConflictPolicy::Base => Policy::Base,
+        KvConflictPolicy::Latest => Policy::Latest,
+        KvConflictPolicy::KeepQuorum => Policy::KeepQuorum,
+    }
+}

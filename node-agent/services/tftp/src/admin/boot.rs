@@ -1,0 +1,403 @@
+//! Connects the inventory of devices and profiles to the admin API (`/v1/boot`). Variables may be secrets, so only a
+//! token reads them.
+
+mod declared;
+mod input;
+mod output;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+
+use admin_client::endpoints;
+use bytes::Bytes;
+use member::admin::{Call, ErrorResponse, Handlers, Outcome, Reader, StatusCode};
+use operator_api::admin::boot::{BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited, EditsOnTerms, Marked, OnTerms, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary, Selection};
+use tftp_core::state::TftpState;
+use tftp_server::boot::inventory::{Change, Declared, DeviceName, Edited, Profile, Refusal, Start};
+use tftp_server::boot::{Boot, DEVICES, Device, Identity, Mac, PROFILES, ProfileName};
+use tftp_server::files::BootError;
+use tftp_server::rules::boot::BootFault;
+use tftp_server::rules::template::TemplateRequest;
+use tftp_server::rules::templates::TRIAL_TIME_MAX;
+use tokio::time::Instant;
+
+use crate::routes::FileError;
+use super::{Adapter, checked, propose_error, put_error};
+pub(super) use declared::Fetches;
+use input::invalid;
+use output::Stages;
+
+/// Maximum number of devices for which one request renders their profile, to report a missing variable early.
+const CHECKED_DEVICES_MAX: usize = 20;
+
+impl Adapter {
+    pub(super) async fn change(&self, change: Change) -> Result<Vec<Edited>, FileError> {
+        self.check_own()?;
+        self.files.change_boot(change).await.map_err(|error| match error {
+            BootError::Propose(error) => propose_error(error),
+            BootError::Refused(Refusal::Full) => FileError::Full(error.to_string()),
+            BootError::Refused(_) => FileError::Inapplicable(error.to_string()),
+            BootError::NotRelayed(why) => FileError::Unavailable(why),
+        })
+    }
+
+    /// Call it before the profile is committed, so that no device gets that without the mark.
+    async fn mark(&self, name: &ProfileName, new: &Profile, installs: bool) -> Result<(), FileError> {
+        if !installs {
+            return Ok(());
+        }
+        let permanent = |state: &TftpState| state.inventory().permanent_device(name, new).cloned();
+        if let Some(device) = self.read(false, permanent).await? {
+            return Err(FileError::Inapplicable(format!(
+                "{device} boots the profile `{name}` every time, and would then install every time: give the installer \
+                 another name, or change that device's assignment first"
+            )));
+        }
+        self.change(Change::MarkInstaller(name.clone())).await.map(drop)
+    }
+
+    async fn stages(&self) -> Result<Stages, FileError> {
+        let metrics = self.metrics.clone();
+        let stages = base::blocking(move || Stages::of(&metrics.history())).await;
+        let stages = stages.map_err(|error| FileError::Unavailable(error.to_string()))?;
+        Ok(self.replica.local(|state| stages.with_conflicts(state)))
+    }
+
+    /// Checks a profile's stored templates, and protects what they include. Its command line is stored first, if that is one.
+    async fn check_templates(&self, name: &ProfileName, profile: &mut Profile) -> Result<(), FileError> {
+        let path_of = |file: &str| checked(&format!("{}{file}", name.directory()));
+        let attached = profile.files.iter().filter(|(_, file)| file.is_template);
+        let mut templates = Vec::from_iter(attached.map(|(name, file)| (name.as_str(), &file.stored)));
+        if let Start::Kernel {
+            cmdline,
+            cmdline_template: Some(file),
+            ..
+        } = &profile.start
+        {
+            let text = futures::stream::iter([Ok::<_, Infallible>(Bytes::from(cmdline.clone()))]);
+            self.files
+                .put(path_of(file)?, text, None)
+                .await
+                .map_err(put_error)?;
+            templates.push(("the command line", file));
+        }
+        let naming = self.controls.settings().naming.clone();
+        for (what, file) in templates {
+            let fault = naming.template_fault(&self.files, &path_of(file)?).await;
+            fault.map_or(Ok(()), |fault| Err(invalid(format!("{what}: {fault}"))))?;
+        }
+        naming
+            .protect_includes(&self.files, name, profile)
+            .await
+            .map_err(invalid)
+    }
+
+    /// Refuses a new version of a profile that a device could not boot although it can boot the stored one. Returns the
+    /// problems that devices have with both.
+    async fn try_profile(
+        &self,
+        name: &ProfileName,
+        new: &Profile,
+    ) -> Result<BTreeMap<String, String>, FileError> {
+        let now_ms = self.files.wall_ms();
+        let devices: Vec<_> = self.replica.local(|state| {
+            let devices = state.inventory().devices_after(None);
+            let devices =
+                devices.filter(|(_, own)| tftp_server::boot::answers::are_needed(own, name, now_ms));
+            devices.map(|(name, _)| name.clone()).collect()
+        });
+        let is_stored = self
+            .replica
+            .local(|state| state.inventory().profile(name).is_some());
+        let (mut problems, deadline) = (BTreeMap::new(), Instant::now() + TRIAL_TIME_MAX);
+        for device in devices.iter().take_while(|_| Instant::now() < deadline) {
+            // A profile without templates is checked without any wait.
+            tokio::task::yield_now().await;
+            let Some(problem) = self.problem(device, Some(new)).await else {
+                continue;
+            };
+            if is_stored && self.problem(device, None).await.is_none() {
+                return Err(invalid(format!(
+                    "{device} could no longer boot: {problem}; the change is refused, and the stored version stays"
+                )));
+            }
+            if problems.len() < CHECKED_DEVICES_MAX {
+                problems.insert(device.to_string(), problem);
+            }
+        }
+        Ok(problems)
+    }
+
+    /// Why the device cannot boot its profile, or the `new` version of that.
+    async fn problem(&self, name: &DeviceName, new: Option<&Profile>) -> Option<String> {
+        let (name, profile, identity) = self.replica.local(|state| {
+            let (_, record) = state.inventory().device(name)?;
+            let name = record.profile()?;
+            let profile = new.or(state.inventory().profile(name))?;
+            // The machine states what the record lacks when it boots.
+            let (mut mac, mut uuid, mut serial) = (Mac([0; 6]), uuid::Uuid::nil(), "unknown".to_owned());
+            for device in record.identifiers.keys().chain(record.declared()) {
+                match device {
+                    Device::Mac(own) => mac = *own,
+                    Device::Uuid(own) => uuid = *own,
+                    Device::Serial(own) => serial.clone_from(own),
+                    Device::Default => {}
+                }
+            }
+            let identity = Identity {
+                mac,
+                uuid: Some(uuid),
+                serial: Some(serial),
+            };
+            Some((name.clone(), profile.clone(), identity))
+        })?;
+        let here = Ipv4Addr::LOCALHOST.into();
+        let request = TemplateRequest::new(&name.script_path(), here, Some(here));
+        let naming = self.controls.settings().naming.clone();
+        let boot = Boot {
+            identity,
+            ticket: None,
+        };
+        match naming
+            .prepare_profile(&self.files, (&name, &profile), Some(&boot), &request)
+            .await
+        {
+            Err(BootFault::Faulty(why)) => Some(why),
+            Ok(cmdline) if profile.loader == tftp_server::boot::inventory::Loader::Shim => {
+                let words = tftp_server::boot::grub::words(&cmdline.to_string());
+                words.err().map(|unfit| unfit.to_string())
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Adapter {
+    pub(super) fn register_boot(&self, handlers: &mut Handlers) {
+        handlers.add_method(endpoints::BOOT_DEVICES, self, Self::devices);
+        handlers.add_method(endpoints::BOOT_DEVICE, self, Self::device);
+        handlers.add_method(endpoints::EDIT_BOOT_DEVICES, self, Self::edit);
+        handlers.add_method(endpoints::IGNORE_BOOT_IDENTIFIER, self, Self::ignore);
+        handlers.add_method(endpoints::BOOT_PROFILES, self, Self::profiles);
+        handlers.add_method(endpoints::BOOT_PROFILE, self, Self::profile);
+        handlers.add_method(endpoints::PUT_BOOT_PROFILE, self, Self::put_profile);
+        handlers.add_method(endpoints::REMOVE_BOOT_PROFILE, self, Self::remove_profile);
+        handlers.add_method(endpoints::DECLARE_DEVICE, self, Self::declare_device);
+        handlers.add_method(endpoints::RELEASE_DEVICE, self, Self::release_device);
+        handlers.add_method(endpoints::DECLARE_PROFILE, self, Self::declare_profile);
+        handlers.add_method(endpoints::RELEASE_PROFILE, self, Self::release_profile);
+    }
+
+    async fn devices(self, call: Call, query: BootDevicesQuery) -> Result<Vec<BootDevice>, FileError> {
+        let after: Option<DeviceName> = (!query.after.is_empty())
+            .then(|| input::parsed(&query.after))
+            .transpose()?;
+        let stages = self.stages().await?;
+        let page = |state: &TftpState| {
+            let inventory = state.inventory();
+            if query.only == Selection::Recent {
+                return stages.recent(inventory, PAGE_DEVICES_MAX);
+            }
+            let devices = inventory.devices_after(after.as_ref());
+            let devices = devices.filter(|(name, own)| match query.only {
+                Selection::All | Selection::Recent => true,
+                Selection::Waiting => inventory.hold(own).is_some(),
+                Selection::Declared => inventory.declarations().device(name).is_some(),
+            });
+            devices
+                .take(PAGE_DEVICES_MAX)
+                .map(|entry| stages.device(inventory, entry))
+                .collect()
+        };
+        let devices = self.read(call.accepts_stale(), page).await?.into_iter();
+        Ok(devices.map(|device| shown(device, call.reader)).collect())
+    }
+
+    pub(super) async fn overview(&self, limit: usize) -> Result<Vec<BootDevice>, FileError> {
+        let stages = self.stages().await?;
+        Ok(self
+            .replica
+            .local(|state| stages.overview(state.inventory(), limit)))
+    }
+
+    async fn device(self, call: Call, (): ()) -> Outcome<BootDevice> {
+        let (name, stages) = (input::parsed(call.name())?, self.stages().await?);
+        let find =
+            |state: &TftpState| Some(stages.device(state.inventory(), state.inventory().device(&name)?));
+        let found = self.read(call.accepts_stale(), find).await?;
+        let device = found.ok_or_else(|| missing("device", call.name()))?;
+        let problem = self.problem(&name, None).await;
+        Ok(shown(BootDevice { problem, ..device }, call.reader))
+    }
+
+    async fn edit(self, _: Call, request: EditsOnTerms) -> Result<Vec<DeviceEdited>, FileError> {
+        if request.edits.len() > PAGE_DEVICES_MAX {
+            return Err(invalid(format!(
+                "a request may have at most {PAGE_DEVICES_MAX} edits"
+            )));
+        }
+        let edits = request.edits.into_iter().map(|edit| {
+            let terms = input::terms(&edit, edit.device.once)?;
+            Ok((input::edit(edit.device)?, terms))
+        });
+        let (mut edits, now_ms) = (
+            edits.collect::<Result<Vec<_>, FileError>>()?,
+            self.files.wall_ms(),
+        );
+        let screened = self
+            .replica
+            .local(|state| state.inventory().screen(&mut edits, now_ms));
+        screened.map_err(|refusal| FileError::Inapplicable(refusal.to_string()))?;
+        let change = Change::edits(
+            edits,
+            request.request_id.unwrap_or_else(rand::random),
+            request.dry_run,
+        );
+        let mut results = Vec::new();
+        for edited in self.change(change).await? {
+            let problem = match !request.dry_run && results.len() < CHECKED_DEVICES_MAX {
+                true => self.problem(&edited.name, None).await,
+                false => None,
+            };
+            results.push(DeviceEdited {
+                name: edited.name.to_string(),
+                existed: edited.existed,
+                former: edited
+                    .former
+                    .as_ref()
+                    .map(|former| output::assignment(former, None)),
+                had_script: edited.had_script,
+                waiting: edited.is_waiting,
+                assigned: edited.assigned.map(|target| target.to_string()),
+                problem,
+            });
+        }
+        Ok(results)
+    }
+
+    async fn ignore(self, call: Call, (): ()) -> Result<(), FileError> {
+        match input::parsed(call.name())? {
+            Device::Mac(_) | Device::Default => Err(invalid("only a UUID or `serial:TEXT` can be ignored")),
+            shared => self.change(Change::Ignore(shared)).await.map(drop),
+        }
+    }
+
+    async fn profiles(self, call: Call, (): ()) -> Result<BootProfiles, FileError> {
+        self.read(call.accepts_stale(), |state| {
+            let stored = state.files_with(PROFILES).filter_map(|(path, _)| {
+                path.as_str()
+                    .strip_prefix(PROFILES)?
+                    .strip_suffix("/boot.ipxe")?
+                    .parse()
+                    .ok()
+            });
+            let names = state
+                .inventory()
+                .profiles()
+                .map(|(name, ..)| name.clone())
+                .chain(stored);
+            let profiles = std::collections::BTreeSet::<ProfileName>::from_iter(names).into_iter();
+            let profiles = profiles.map(|name| ProfileSummary {
+                bytes: state
+                    .files_with(&name.directory())
+                    .map(|(_, file)| file.size)
+                    .sum(),
+                declared: declared::stored_digest(state, &name),
+                name: name.to_string(),
+            });
+            let scripts = state.files_with(DEVICES).filter_map(|(path, _)| {
+                let device = Device::from_file_name(path.as_str().strip_prefix(DEVICES)?)?;
+                Some((device.to_string(), path.to_string()))
+            });
+            BootProfiles {
+                profiles: profiles.collect(),
+                scripts: BTreeMap::from_iter(scripts),
+            }
+        })
+        .await
+    }
+
+    async fn profile(self, call: Call, (): ()) -> Outcome<Marked<BootProfile>> {
+        let name: ProfileName = input::parsed(call.name())?;
+        let script = checked(&name.script_path())?;
+        let find = |state: &TftpState| {
+            let profile = match state.lookup(&script) {
+                Some(_) => BootProfile {
+                    script: Some(tftp_server::boot::inventory::PROFILE_SCRIPT.to_owned()),
+                    ..BootProfile::default()
+                },
+                None => output::profile(state.inventory().profile(&name)?),
+            };
+            Some(Marked::new(profile, state.inventory().installs(&name)))
+        };
+        let found = self.read(call.accepts_stale(), find).await?;
+        let mut marked = found.ok_or_else(|| missing("profile", call.name()))?;
+        if matches!(call.reader, Reader::Anonymous(_))
+            && tftp_server::boot::script::is_template(&marked.profile.cmdline)
+        {
+            "(needs the token)".clone_into(&mut marked.profile.cmdline);
+        }
+        Ok(marked)
+    }
+
+    async fn put_profile(self, call: Call, marked: Marked<BootProfile>) -> Result<ProfileStored, FileError> {
+        self.check_own()?;
+        let (name, mut profile): (ProfileName, _) =
+            (input::parsed(call.name())?, input::profile(marked.profile)?);
+        self.check_templates(&name, &mut profile).await?;
+        let problems = self.try_profile(&name, &profile).await?;
+        self.mark(&name, &profile, marked.installs).await?;
+        self.change(Change::PutProfile(name, profile)).await?;
+        Ok(ProfileStored { problems })
+    }
+
+    async fn remove_profile(self, call: Call, (): ()) -> Result<(), FileError> {
+        self.change(Change::RemoveProfile(input::parsed(call.name())?))
+            .await
+            .map(drop)
+    }
+
+    async fn declare_device(self, call: Call, declared: OnTerms<DeclaredDevice>) -> Result<(), FileError> {
+        let terms = input::terms(&declared, declared.device.installation.is_some())?;
+        let device = input::declared_device(call.name().to_owned(), declared.device)?;
+        self.change(Change::DeclareOnTerms(device, terms)).await.map(drop)
+    }
+
+    async fn release_device(self, call: Call, (): ()) -> Result<(), FileError> {
+        let release = Declared::ReleaseDevice(input::parsed(call.name())?);
+        self.change(Change::Declare(release)).await.map(drop)
+    }
+
+    async fn declare_profile(
+        self,
+        call: Call,
+        profile: Marked<DeclaredProfile>,
+    ) -> Result<ProfileProgress, FileError> {
+        self.fetch_profile(input::parsed(call.name())?, profile).await
+    }
+
+    async fn release_profile(self, call: Call, (): ()) -> Result<(), FileError> {
+        let name = input::parsed(call.name())?;
+        self.fetches.cancel(&name);
+        self.change(Change::Declare(Declared::ReleaseProfile(name)))
+            .await
+            .map(drop)
+    }
+}
+
+fn shown(device: BootDevice, reader: Reader) -> BootDevice {
+    let has_token = matches!(reader, Reader::Authorized);
+    BootDevice {
+        variables: device.variables.filter(|_| has_token),
+        // Its digest covers the variables.
+        declaration: device.declaration.filter(|_| has_token),
+        ..device
+    }
+}
+
+/// Status 404 for a `device` or a `profile`.
+fn missing(kind: &str, name: &str) -> ErrorResponse {
+    let error = format!("there is no {kind} `{name}`: see `quorate-agent {kind}s ls`");
+    ErrorResponse::new(StatusCode::NOT_FOUND, error)
+}

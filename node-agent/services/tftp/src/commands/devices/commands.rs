@@ -1,0 +1,234 @@
+//! The subcommands of `quorate-agent devices`, which list, show and change the records of devices.
+
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use admin_client::leader::Leader;
+use anyhow::{bail, ensure};
+use operator_api::admin::boot::{BootDevice, DeviceAction, DeviceEdit, Selection};
+use operator_api::config::ServiceKind;
+use tftp_server::boot::inventory::DeviceName;
+use cli::{listing, output, table};
+
+use super::{Editor, edits, import, list, report, time, warn_of_waiting};
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Command {
+    /// List the devices, with what each boots and how far its latest boot has come.
+    Ls {
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Show a device's identifiers, variables, assignment and stage.
+    Show {
+        /// A device's name, a MAC address, a UUID, `serial:TEXT`, or `default`.
+        device: DeviceName,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Create or change a device. `profiles assign` chooses what it boots.
+    Set(SetArgs),
+    /// Create or change a device for each row of a CSV file. A row never installs a device twice.
+    ///
+    /// The columns are name, mac, uuid, serial, profile, once and install_before. Any other column is a variable.
+    Import {
+        /// The CSV file.
+        sheet: PathBuf,
+        /// Print the new assignments, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Print all devices as CSV, which `import` reads. It orders no installation.
+    Export,
+    /// Let one-time boots run that wait, as they do after a restore.
+    Resume {
+        /// The devices. Check first that they are not installed yet.
+        #[arg(value_name = "DEVICE", required_unless_present = "all")]
+        devices: Vec<DeviceName>,
+        /// Resume all that wait.
+        #[arg(long, conflicts_with = "devices")]
+        all: bool,
+    },
+    /// Ignore a UUID or serial number that several boards have, so that it causes no conflict.
+    Ignore {
+        /// A UUID, or `serial:TEXT`.
+        identifier: tftp_server::boot::Device,
+    },
+    /// Remove devices with their variables and assignments. The default profile then applies to them.
+    Rm {
+        /// The devices.
+        #[arg(value_name = "DEVICE", required = true)]
+        devices: Vec<DeviceName>,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct SetArgs {
+    /// A device's name or any of its identifiers. The variables of `default` apply to all devices.
+    device: DeviceName,
+    /// The variables to set for templates.
+    #[arg(value_name = "VARIABLE=VALUE", value_parser = variable)]
+    variables: Vec<(String, String)>,
+    /// Remove a variable. May be repeated.
+    #[arg(long, value_name = "VARIABLE")]
+    unset: Vec<String>,
+    /// Its new name.
+    #[arg(long)]
+    name: Option<String>,
+    /// A MAC address. Repeat it for all of the device's ports; they replace the former ones.
+    #[arg(long = "mac", value_name = "MAC")]
+    macs: Vec<String>,
+    /// Its SMBIOS UUID. An empty value removes it.
+    #[arg(long)]
+    uuid: Option<String>,
+    /// Its SMBIOS serial number. An empty value removes it.
+    #[arg(long, value_name = "TEXT")]
+    serial: Option<String>,
+}
+
+fn variable(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected VARIABLE=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+impl Command {
+    pub(super) async fn run(self, mut leader: Leader) -> anyhow::Result<()> {
+        if let Self::Ls { .. } | Self::Show { .. } = self {
+            leader = listing::source(&leader, ServiceKind::Tftp).await?;
+        }
+        let editor = Editor::new(&leader);
+        let text = match self {
+            Self::Ls { json: true } => {
+                listing::json(&list(&leader, Selection::All).await?, leader.is_stale())?
+            }
+            Self::Ls { json: false } => {
+                let devices = list(&leader, Selection::All).await?;
+                warn_of_waiting(&devices)?;
+                stages(&devices)
+            }
+            Self::Show { device, json } => {
+                let name = &device.to_string();
+                let shown = leader
+                    .ask(|client, _| async move { client.boot_device(name).await })
+                    .await?;
+                if json {
+                    listing::json(&shown, leader.is_stale())?
+                } else {
+                    render(&shown)
+                }
+            }
+            Self::Set(args) => return report(&editor.apply(&[args.into_edit()]).await?),
+            Self::Import { sheet, dry_run } => return import::run(&leader, &sheet, dry_run).await,
+            Self::Export => return super::export::run(&leader).await,
+            Self::Resume { devices, all } => return resume(&leader, devices, all).await,
+            Self::Ignore { identifier } => {
+                let shared = &identifier.to_string();
+                return leader
+                    .ask(|client, _| async move { client.ignore_boot_identifier(shared).await })
+                    .await;
+            }
+            Self::Rm { devices } => {
+                let edits = edits(&devices, DeviceAction::Remove);
+                if let Some(unknown) = editor
+                    .try_out(&edits)
+                    .await?
+                    .iter()
+                    .find(|edited| !edited.existed)
+                {
+                    bail!(
+                        "there is no device {}, so nothing was changed",
+                        base::printable(&unknown.name)
+                    );
+                }
+                return report(&editor.apply(&edits).await?);
+            }
+        };
+        Ok(output::stdout().write_all(text.as_bytes())?)
+    }
+}
+
+async fn resume(leader: &Leader, mut devices: Vec<DeviceName>, all: bool) -> anyhow::Result<()> {
+    if all {
+        let waiting = list(leader, Selection::Waiting).await?;
+        devices = waiting
+            .iter()
+            .map(|device| device.name.parse())
+            .collect::<Result<_, _>>()?;
+        ensure!(!devices.is_empty(), "no one-time boot waits");
+    }
+    let (editor, edits) = (Editor::new(leader), edits(&devices, DeviceAction::Resume));
+    if let Some(idle) = editor
+        .try_out(&edits)
+        .await?
+        .iter()
+        .find(|edited| edited.assigned.is_none())
+    {
+        bail!(
+            "{} has no one-time boot that waits, so nothing was changed",
+            base::printable(&idle.name)
+        );
+    }
+    report(&editor.apply(&edits).await?)
+}
+
+impl SetArgs {
+    fn into_edit(self) -> DeviceEdit {
+        let set = self
+            .variables
+            .into_iter()
+            .map(|(name, value)| (name, Some(value)));
+        DeviceEdit {
+            device: self.device.to_string(),
+            name: self.name,
+            macs: (!self.macs.is_empty()).then_some(self.macs),
+            uuid: self.uuid,
+            serial: self.serial,
+            variables: self
+                .unset
+                .into_iter()
+                .map(|name| (name, None))
+                .chain(set)
+                .collect(),
+            ..DeviceEdit::default()
+        }
+    }
+}
+
+/// A table of what each device boots, and its stage.
+pub(super) fn stages(devices: &[BootDevice]) -> String {
+    let rows = devices.iter().map(|device| {
+        let seen = device.seen_unix_ms().map_or_else(|| "-".to_owned(), time);
+        [device.name.clone(), device.boots(), seen, progress(device)]
+    });
+    table::render(["DEVICE", "BOOTS", "SEEN (UTC)", "STAGE"], &Vec::from_iter(rows))
+}
+
+fn progress(device: &BootDevice) -> String {
+    match device.progress() {
+        ("", _) => "-".to_owned(),
+        (stage, "") => stage.to_owned(),
+        (stage, reason) => format!("{stage}: {reason}"),
+    }
+}
+
+fn render(device: &BootDevice) -> String {
+    let row = |field: &str, value: String| [field.to_owned(), value];
+    let mut rows = vec![row("identifiers", device.identifiers.join(", "))];
+    rows.extend((!device.learned.is_empty()).then(|| row("learned", device.learned.join(", "))));
+    rows.push(row("boots", device.boots()));
+    if let Some(assignment) = &device.assignment {
+        rows.push(row("generation", assignment.generation.to_string()));
+        rows.extend(
+            assignment
+                .started_unix_ms
+                .map(|started| row("started (UTC)", time(started))),
+        );
+    }
+    rows.push(row("stage", progress(device)));
+    rows.extend(device.problem.clone().map(|problem| row("problem", problem)));
+    let variables = device.variables.iter().flatten();
+    rows.extend(variables.map(|(name, value)| row("variable", format!("{name}={value}"))));
+    table::render(["device", &base::printable(&device.name)], &rows)
+}

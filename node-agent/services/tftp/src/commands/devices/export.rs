@@ -1,0 +1,129 @@
+//! `quorate-agent devices export`: prints the devices as a sheet that `devices import` reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+
+use admin_client::leader::Leader;
+use anyhow::{Context, ensure};
+use operator_api::admin::boot::{BootDevice, Selection};
+use tftp_server::boot::Device;
+use cli::output;
+
+use super::{import, list};
+use crate::commands::sheet::Sheet;
+
+pub(super) async fn run(leader: &Leader) -> anyhow::Result<()> {
+    let devices = list(leader, Selection::All).await?;
+    output::stdout().write_all(sheet(&devices)?.as_bytes())?;
+    let orders = devices.iter().flat_map(|device| &device.assignment);
+    if let pending @ 1.. = orders
+        .filter(|order| order.once && order.started_unix_ms.is_none())
+        .count()
+    {
+        writeln!(
+            output::stderr(),
+            "an export orders no installation, so {pending} pending ones are `local` in it"
+        )?;
+    }
+    Ok(())
+}
+
+/// The sheet as CSV (RFC 4180). Fails unless an import of it gives the same variables.
+fn sheet(devices: &[BootDevice]) -> anyhow::Result<String> {
+    ensure!(!devices.is_empty(), "the group has no devices");
+    let variables = devices.iter().map(|device| device.variables.as_ref());
+    let variables: Vec<_> = variables
+        .collect::<Option<_>>()
+        .context("reading the devices' variables needs a token")?;
+    let names = BTreeSet::from_iter(variables.iter().flat_map(|own| own.keys()).map(String::as_str));
+    let mut text = line(
+        ["name", "mac", "uuid", "serial", "profile", "once"]
+            .into_iter()
+            .chain(names.iter().copied()),
+    );
+    for (device, own) in devices.iter().zip(&variables) {
+        let (fixed, values) = (
+            cells(device),
+            names.iter().map(|name| own.get(*name).map_or("", String::as_str)),
+        );
+        text += &line(fixed.iter().map(String::as_str).chain(values));
+    }
+    let read = Sheet::parse(text.clone().into()).and_then(|sheet| import::edits(&sheet));
+    for (row, own) in read.context(NO_SHEET)?.iter().zip(variables) {
+        let read: &BTreeMap<_, _> = &row.device.variables;
+        if let Some((name, _)) = own
+            .iter()
+            .find(|(name, value)| read.get(*name).and_then(Option::as_ref) != Some(value))
+        {
+            anyhow::bail!(
+                "{NO_SHEET}: an import would change the variable `{name}` of {}",
+                base::printable(&row.device.device)
+            );
+        }
+    }
+    Ok(text)
+}
+
+/// The cells before the variables. A one-time boot becomes `local`, so that an old export erases no disk.
+fn cells(device: &BootDevice) -> [String; 6] {
+    let (mut macs, mut uuid, mut serial) = (Vec::new(), "", "");
+    for identifier in &device.identifiers {
+        match identifier.parse() {
+            Ok(Device::Mac(_)) => macs.push(identifier.as_str()),
+            Ok(Device::Uuid(_)) => uuid = identifier,
+            _ => serial = identifier.strip_prefix("serial:").unwrap_or(serial),
+        }
+    }
+    let (profile, once) = match &device.assignment {
+        None => ("", ""),
+        Some(assignment) if assignment.once => ("local", "no"),
+        Some(assignment) => (assignment.profile.as_str(), "no"),
+    };
+    [device.name.as_str(), &macs.join(" "), uuid, serial, profile, once].map(str::to_owned)
+}
+
+fn line<'a>(cells: impl Iterator<Item = &'a str>) -> String {
+    let quoted = cells.map(
+        |cell| match cell.contains([',', ';', '|', '\t', '"', '\r', '\n']) {
+            true => format!("\"{}\"", cell.replace('"', "\"\"")),
+            false => cell.to_owned(),
+        },
+    );
+    Vec::from_iter(quoted).join(",") + "\r\n"
+}
+
+const NO_SHEET: &str = "no sheet can hold these devices, so use `devices ls --json`";
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn exported(variables: &serde_json::Value) -> anyhow::Result<String> {
+        let assignment = |once| json!({"profile": "debian", "once": once, "generation": 1});
+        sheet(&serde_json::from_value::<Vec<_>>(json!([
+            {"name": "default", "variables": {}, "assignment": assignment(false)},
+            {"name": "web1", "identifiers": ["52:54:00:00:00:01", "52:54:00:00:00:02", "serial:CZ1234"],
+                "variables": variables, "assignment": assignment(true)},
+        ]))?)
+    }
+
+    #[test]
+    fn export_keeps_text_and_orders_no_installation() {
+        assert_eq!(
+            exported(&json!({"motd": "a,\"b\"\nc"})).unwrap(),
+            "name,mac,uuid,serial,profile,once,motd\r\ndefault,,,,debian,no,\r\n\
+             web1,52:54:00:00:00:01 52:54:00:00:00:02,,CZ1234,local,no,\"a,\"\"b\"\"\nc\"\r\n"
+        );
+    }
+
+    #[test]
+    fn variable_that_an_import_would_change_stops_the_export() {
+        let error = exported(&json!({"Disk": "sda"})).unwrap_err();
+        assert!(
+            error.to_string().contains("the variable `Disk` of web1"),
+            "{error}"
+        );
+    }
+}

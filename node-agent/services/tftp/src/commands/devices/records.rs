@@ -1,0 +1,158 @@
+//! Reads and edits the records of devices through the admin API, a page at a time.
+
+use std::io::Write as _;
+
+use admin_client::leader::Leader;
+use anyhow::Context;
+use base::printable;
+use operator_api::admin::boot::{BootDevice, BootDevicesQuery, DeviceAction, DeviceEdit, DeviceEdited, EditsOnTerms, OnTerms, PAGE_DEVICES_MAX, Selection};
+use tftp_server::boot::inventory::DeviceName;
+use cli::output;
+
+/// An edit, with or without terms.
+pub(crate) trait Edit: Clone + Into<OnTerms<DeviceEdit>> {}
+
+impl<T: Clone + Into<OnTerms<DeviceEdit>>> Edit for T {}
+
+/// Sends the edits of one command. Its retries have one ID, so that none arms a one-time boot again.
+pub(crate) struct Editor<'a> {
+    leader: &'a Leader,
+    request_id: u64,
+}
+
+impl<'a> Editor<'a> {
+    pub(crate) fn new(leader: &'a Leader) -> Self {
+        Self {
+            leader,
+            request_id: rand::random(),
+        }
+    }
+
+    /// Returns what the edits would do.
+    pub(crate) async fn try_out(&self, edits: &[impl Edit]) -> anyhow::Result<Vec<DeviceEdited>> {
+        self.send(edits, true).await
+    }
+
+    /// Makes the edits. If they need several requests, it tries all of them first.
+    pub(crate) async fn apply(&self, edits: &[impl Edit]) -> anyhow::Result<Vec<DeviceEdited>> {
+        if edits.len() > PAGE_DEVICES_MAX {
+            self.try_out(edits).await?;
+        }
+        self.send(edits, false).await
+    }
+
+    async fn send(&self, edits: &[impl Edit], dry_run: bool) -> anyhow::Result<Vec<DeviceEdited>> {
+        let mut edited = Vec::new();
+        for page in edits.chunks(PAGE_DEVICES_MAX) {
+            let mut body = EditsOnTerms::default();
+            body.edits = page.iter().cloned().map(Into::into).collect();
+            (body.request_id, body.dry_run) = (Some(self.request_id), dry_run);
+            let body = &body;
+            let sent = self
+                .leader
+                .ask(|client, _| async move { client.edit_boot_devices(body).await })
+                .await;
+            edited.extend(match sent {
+                sent if dry_run || edited.is_empty() => sent?,
+                sent => {
+                    sent.with_context(|| format!("only the first {} devices were changed", edited.len()))?
+                }
+            });
+        }
+        Ok(edited)
+    }
+}
+
+/// An edit of only the assignment, for each device.
+pub(crate) fn edits(devices: &[DeviceName], action: DeviceAction) -> Vec<DeviceEdit> {
+    let edit = |device: &DeviceName| DeviceEdit {
+        device: device.to_string(),
+        action,
+        ..DeviceEdit::default()
+    };
+    devices.iter().map(edit).collect()
+}
+
+/// Fails if a name is no device's, or if the group cannot change devices.
+pub(crate) async fn check_known(leader: &Leader, devices: &[DeviceName]) -> anyhow::Result<()> {
+    let devices = [
+        devices,
+        &[DeviceName::Identifier(tftp_server::boot::Device::Default)],
+    ]
+    .concat();
+    Editor::new(leader)
+        .try_out(&edits(&devices, DeviceAction::Keep))
+        .await
+        .map(drop)
+}
+
+/// Reads all pages of a listing.
+pub(crate) async fn list(leader: &Leader, only: Selection) -> anyhow::Result<Vec<BootDevice>> {
+    let mut devices: Vec<BootDevice> = Vec::new();
+    loop {
+        let after = devices.last().map(|last| last.name.clone()).unwrap_or_default();
+        let query = &BootDevicesQuery { after, only };
+        let page = leader
+            .ask(|client, _| async move { client.boot_devices(query).await })
+            .await?;
+        let is_last = page.len() < PAGE_DEVICES_MAX || only == Selection::Recent;
+        devices.extend(page);
+        if is_last {
+            return Ok(devices);
+        }
+    }
+}
+
+/// Prints the new assignments, and what the administrator must know about them.
+pub(crate) fn report(edited: &[DeviceEdited]) -> anyhow::Result<()> {
+    for edited in edited {
+        let name = printable(&edited.name);
+        match edited.assigned.as_deref() {
+            Some(assigned) if edited.waiting => writeln!(
+                output::stdout(),
+                "{name} may be installed already, and boots {assigned} only after `quorate-agent devices resume`"
+            )?,
+            Some(assigned) => writeln!(output::stdout(), "{name} boots {assigned}")?,
+            None => {}
+        }
+        let started = edited
+            .former
+            .as_ref()
+            .and_then(|former| Some((&former.profile, former.started_unix_ms?)));
+        if let Some((profile, unix_ms)) = started.filter(|_| edited.assigned.is_some()) {
+            let time = super::time(unix_ms);
+            writeln!(
+                output::stderr(),
+                "note: {name} has already started {profile} (once), at {time} UTC"
+            )?;
+        }
+        if let Some(problem) = &edited.problem {
+            warn_of_problem(&edited.name, problem)?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn warn_of_problem(device: &str, problem: &str) -> std::io::Result<()> {
+    let (device, problem) = (printable(device), printable(problem));
+    writeln!(
+        output::stderr(),
+        "warning: {device} cannot boot its profile: {problem}"
+    )
+}
+
+/// Says how to continue if any of these devices has a one-time boot that waits.
+pub(crate) fn warn_of_waiting(devices: &[BootDevice]) -> std::io::Result<()> {
+    let waiting = devices
+        .iter()
+        .filter(|device| device.progress().0 == "waiting")
+        .count();
+    if waiting == 0 {
+        return Ok(());
+    }
+    writeln!(
+        output::stderr(),
+        "warning: one-time boots that wait: {waiting}. Check whether each machine is installed, then run \
+         `quorate-agent devices resume DEVICE` or `quorate-agent profiles assign local DEVICE`"
+    )
+}

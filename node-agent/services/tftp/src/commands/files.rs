@@ -1,0 +1,526 @@
+//! `quorate-agent files`: uploads, downloads, lists and removes the files of a TFTP group.
+//!
+//! Requests go to the leader, and are retried while there is none. Retries are safe: an upload replaces the whole file,
+//! and a download resumes only if the file has not changed.
+
+mod export;
+pub mod import;
+mod removal;
+mod restore;
+mod trash;
+
+use std::fs;
+use std::io::Write;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError};
+use anyhow::{Context, ensure};
+use base::atomic::{FileMode, Fsync, StagedFile};
+use base::{printable, progress};
+use clap::builder::{NonEmptyStringValueParser, OsStringValueParser, TypedValueParser};
+use futures::{StreamExt, TryStreamExt};
+use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
+use operator_api::config::ServiceKind;
+use parking_lot::Mutex;
+use tokio_util::io::ReaderStream;
+use cli::{listing, output, table};
+use cli::target::Target;
+
+/// The arguments of `quorate-agent files`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    target: Target,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Clone, clap::Subcommand)]
+enum Command {
+    /// Upload a file.
+    Put {
+        /// The local file.
+        file: PathBuf,
+        /// The name under which clients request it; by default the local file's name.
+        name: Option<String>,
+        /// Store a template or table even if it is faulty, or devices would lose their file.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Download a file.
+    Get {
+        /// The file's name in the group.
+        #[arg(value_parser = any_bytes())]
+        name: String,
+        /// The file to write; by default standard output.
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<PathBuf>,
+    },
+    /// List the files.
+    Ls {
+        /// List only the files whose names have this prefix.
+        #[arg(long, default_value = "")]
+        prefix: String,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Download the group's files into a directory or a tar archive.
+    Export {
+        /// A directory, which is created if necessary, or a file whose name ends with `.tar`.
+        #[arg(value_name = "DIR|FILE.tar")]
+        target: PathBuf,
+        /// Export only the files whose names have this prefix.
+        #[arg(long, default_value = "")]
+        prefix: String,
+    },
+    /// Show which file a client gets for a name, which rules apply, and what a template makes of it.
+    Explain {
+        /// The name as the client requests it.
+        name: String,
+        /// The client's address.
+        #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
+        from: IpAddr,
+        /// The address that the client sends its request to, for templates [default: 127.0.0.1]
+        #[arg(long, value_name = "ADDRESS")]
+        server: Option<IpAddr>,
+        /// The query of an HTTP request, such as `mac=52-54-00-12-34-56`, for templates.
+        #[arg(long, default_value = "", hide_default_value = true)]
+        query: String,
+        /// The User-Agent of an HTTP request, for templates.
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+        user_agent: String,
+        /// The user as whom an HTTP client logs in.
+        #[arg(long, value_name = "NAME")]
+        user: Option<String>,
+    },
+    /// Move files to the trash, which keeps them for 7 days.
+    Rm {
+        /// The files' names in the group.
+        #[arg(value_name = "NAME", required_unless_present = "prefix", value_parser = any_bytes())]
+        names: Vec<String>,
+        /// Remove all files whose names have this prefix, such as `debian/`.
+        #[arg(long, conflicts_with = "names", value_parser = NonEmptyStringValueParser::new())]
+        prefix: Option<String>,
+    },
+    /// Upload all files below a directory, named by their relative paths.
+    Import {
+        /// The directory.
+        #[arg(value_name = "DIR")]
+        root: PathBuf,
+        /// The directory in the group to store the files in: `debian` gives `debian/NAME`.
+        #[arg(long, default_value = "")]
+        prefix: String,
+        /// Store templates and tables even if they are faulty, or devices would lose their file.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Copy the files under a prefix from an archive into the running group, as they were at a moment. Previews by default.
+    Restore(Box<restore::RestoreArgs>),
+    #[command(flatten)]
+    Trash(trash::Command),
+}
+
+/// Runs the command against the leader.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    let leader = args.target.leader(ServiceKind::Tftp)?;
+    let mut out = output::stdout();
+    match args.command {
+        Command::Put { file, name, force } => {
+            let name = name.map_or_else(|| own_name(&file), Ok)?;
+            progress::expect(fs::metadata(&file).map_or(0, |metadata| metadata.len()));
+            let StoredFile { file: info, warnings } = store(&leader, &file, &name, (None, force)).await?;
+            warn(&warnings)?;
+            writeln!(
+                out,
+                "{} ({} bytes, version {})",
+                info.path, info.size, info.version
+            )?;
+        }
+        Command::Get {
+            name,
+            output: Some(file),
+        } => get_into_file(&leader, &name, &file).await?,
+        Command::Get { name, output: None } => get(&leader, &name, Box::new(std::io::stdout())).await?,
+        Command::Ls { prefix, json } => out.write_all(list(&leader, &prefix, json).await?.as_bytes())?,
+        Command::Export { target, prefix } => {
+            let exported = export::export(&leader, &target, &prefix).await?;
+            writeln!(out, "{} files, {} bytes", exported.files, exported.bytes)?;
+            exported.check()?;
+        }
+        Command::Explain {
+            name,
+            from,
+            server,
+            query,
+            user_agent,
+            user,
+        } => {
+            let asked = NameQuery {
+                name,
+                from,
+                server,
+                query,
+                user_agent,
+                user,
+            };
+            explain(&leader, &asked, &mut out).await?;
+        }
+        Command::Rm { names, prefix: None } => removal::remove_named(&leader, &names).await?,
+        Command::Rm {
+            prefix: Some(prefix), ..
+        } => {
+            let removed = removal::remove_prefix(&leader, &prefix).await?;
+            writeln!(out, "{removed} files removed")?;
+        }
+        Command::Import { root, prefix, force } => import_tree(&leader, &root, &prefix, force).await?,
+        Command::Restore(copy) => restore::run(&leader, &copy).await?,
+        Command::Trash(command) => trash::run(&leader, command).await?,
+    }
+    Ok(())
+}
+
+fn warn(warnings: &[String]) -> anyhow::Result<()> {
+    for warning in warnings {
+        writeln!(output::stderr(), "quorate-agent: warning: {}", printable(warning))?;
+    }
+    Ok(())
+}
+
+async fn import_tree(leader: &Leader, root: &Path, prefix: &str, is_forced: bool) -> anyhow::Result<()> {
+    let imported = import::import_into(leader, root, prefix, (None, is_forced)).await?;
+    warn(&imported.warnings)?;
+    for left_out in &imported.left_out {
+        writeln!(output::stderr(), "left out: {left_out}")?;
+    }
+    let files = imported.stored + imported.same;
+    writeln!(
+        output::stdout(),
+        "{files} files, {} bytes, {} unchanged",
+        imported.bytes,
+        imported.same
+    )?;
+    ensure!(
+        imported.failed == 0,
+        "{} files or directories could not be read or stored; the rest is stored",
+        imported.failed
+    );
+    Ok(())
+}
+
+/// Prints how the leader resolves a name, and the rendered file. Fails if the client gets no file.
+async fn explain(leader: &Leader, asked: &NameQuery, out: &mut impl Write) -> anyhow::Result<()> {
+    let explained = leader.ask(|client, _| async move { client.explain_request(asked).await });
+    let NamePreview {
+        explained: NameExplained { steps, file },
+        rendered,
+    } = explained.await?;
+    for step in steps {
+        writeln!(out, "{}", printable(&step))?;
+    }
+    let Some(file) = file else {
+        anyhow::bail!("the client {} gets no file for this request", asked.from);
+    };
+    let how = if rendered.is_some() { ", rendered as:" } else { "" };
+    writeln!(out, "{} gets {}{how}", asked.from, printable(&file))?;
+    for line in rendered.iter().flat_map(|text| text.lines()) {
+        writeln!(
+            out,
+            "{}",
+            Vec::from_iter(line.split('\t').map(printable)).join("\t")
+        )?;
+    }
+    Ok(())
+}
+
+/// Parses a file name that need not be UTF-8.
+fn any_bytes() -> impl TypedValueParser<Value = String> {
+    OsStringValueParser::new().map(|name| base::bytes::escape(name.as_encoded_bytes()).into_owned())
+}
+
+/// Lists the files whose names start with `prefix`. Also returns whether access rules may have hidden some.
+pub(crate) async fn with_prefix(leader: &Leader, prefix: &str) -> anyhow::Result<(Vec<FileInfo>, bool)> {
+    let (mut files, is_filtered) = leader
+        .ask(|client, _| async move { client.files().await })
+        .await?;
+    files.retain(|file| file.path.starts_with(prefix));
+    Ok((files, is_filtered))
+}
+
+/// Returns the output of `files ls`.
+async fn list(leader: &Leader, prefix: &str, json: bool) -> anyhow::Result<String> {
+    let leader = &listing::source(leader, ServiceKind::Tftp).await?;
+    let (files, is_filtered) = with_prefix(leader, prefix).await?;
+    if is_filtered {
+        writeln!(output::stderr(), "quorate-agent: {FILTERED}")?;
+    }
+    Ok(if json {
+        listing::json(&files, leader.is_stale())?
+    } else {
+        render(&files)
+    })
+}
+
+/// Uploads `file` as `name`. `source` is the sync source (such as the `--tftp-root` directory) that will own the file;
+/// `None` for a manual upload.
+pub async fn put(
+    leader: &Leader,
+    file: &Path,
+    name: &str,
+    source: Option<&'static str>,
+) -> anyhow::Result<FileInfo> {
+    Ok(store(leader, file, name, (source, false)).await?.file)
+}
+
+/// Like [`put`], and also returns the group's warnings. `terms` are the source, and whether the put is forced.
+async fn store(
+    leader: &Leader,
+    file: &Path,
+    name: &str,
+    terms: (Option<&'static str>, bool),
+) -> anyhow::Result<StoredFile> {
+    let reading = || format!("reading {}", file.display());
+    let metadata = fs::metadata(file).with_context(reading)?;
+    ensure!(
+        metadata.is_file(),
+        "{} is not a regular file; use `files import` for directories",
+        file.display()
+    );
+    let outcome = leader.ask(|client, _| async move {
+        let invalid = |error: std::io::Error| ClientError::Invalid(format!("{}: {error}", reading()));
+        let opened = tokio::fs::File::open(file).await.map_err(invalid)?;
+        let length = opened.metadata().await.map_err(invalid)?.len();
+        let bytes = ReaderStream::with_capacity(opened, CHUNK_BYTES)
+            .inspect_ok(|chunk| progress::advance(chunk.len()));
+        tokio::select! {
+            stored = client.store_file(name, terms, length, bytes) => stored,
+            deposed = deposed(&client) => Err(deposed),
+        }
+    });
+    outcome
+        .await
+        .with_context(|| format!("storing {} as {name}", file.display()))
+}
+
+/// Resolves when a member no longer leads. One whose disk has stalled hands over, and never ends its uploads.
+async fn deposed(client: &AdminClient) -> ClientError {
+    const CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        // Its role does not change while it cannot store its vote.
+        if let Ok(status) = client.status().await
+            && let Some(leader) = status.detail.and_then(|detail| detail.leader_id)
+            && Some(leader) != status.node_id
+        {
+            return ClientError::NotLeader {
+                address: client.address().to_owned(),
+                leader: None,
+            };
+        }
+    }
+}
+
+/// Removes a file from the group. If a sync source (`source`) asks for the removal, a file that is missing or has
+/// another owner is not an error.
+pub async fn remove(leader: &Leader, name: &str, source: Option<&'static str>) -> anyhow::Result<()> {
+    leader
+        .ask(|client, attempt| async move {
+            match client.remove_file(name, source).await {
+                // An earlier attempt may have removed the file although its response was lost.
+                Err(error) if error.is_not_found() && (attempt > 0 || source.is_some()) => Ok(()),
+                outcome => outcome,
+            }
+        })
+        .await
+        .with_context(|| format!("removing {name}"))
+}
+
+/// Downloads the file `name` to the path `file`.
+pub async fn get_into_file(leader: &Leader, name: &str, file: &Path) -> anyhow::Result<()> {
+    let writing = || format!("writing {}", file.display());
+    // Devices and pipes are written directly, because they cannot be replaced. A regular file is replaced atomically.
+    if fs::metadata(file).is_ok_and(|metadata| !metadata.is_file()) {
+        let device = fs::OpenOptions::new()
+            .write(true)
+            .open(file)
+            .with_context(writing)?;
+        return get(leader, name, Box::new(device)).await;
+    }
+    // The file's own name may leave no room for an extension.
+    let temporary = file.with_file_name(format!(".quorate-{}.part", std::process::id()));
+    let (staged, out) = StagedFile::create(temporary, FileMode::Default).with_context(writing)?;
+    get(leader, name, Box::new(out)).await?;
+    staged.commit(file, Fsync::No).with_context(writing)
+}
+
+/// The state of a download, kept across retries.
+struct DownloadState {
+    out: Box<dyn Write + Send>,
+    /// Bytes written so far, over all attempts.
+    written: u64,
+    /// The `ETag` of the file version that the bytes written so far belong to.
+    tag: Option<String>,
+}
+
+/// Downloads a file to `out`. The download resumes after a broken connection.
+async fn get(leader: &Leader, name: &str, out: Box<dyn Write + Send>) -> anyhow::Result<()> {
+    let download = Arc::new(Mutex::new(DownloadState {
+        out,
+        written: 0,
+        tag: None,
+    }));
+    let outcome = leader.ask(|client, _| {
+        let download = Arc::clone(&download);
+        async move { receive(&client, name, &download).await }
+    });
+    outcome.await.with_context(|| format!("reading {name}"))
+}
+
+async fn receive(
+    client: &AdminClient,
+    name: &str,
+    download: &Mutex<DownloadState>,
+) -> Result<(), ClientError> {
+    let response = client.get_file(name).await?;
+    let tag = response
+        .headers()
+        .get(hyper::header::ETAG)
+        .and_then(|tag| tag.to_str().ok())
+        .map(str::to_owned);
+    let mut skip = download.lock().resume(tag)?;
+    let length = response.headers().get(hyper::header::CONTENT_LENGTH);
+    progress::expect(
+        length
+            .and_then(|length| length.to_str().ok()?.parse().ok())
+            .unwrap_or(0),
+    );
+    let address = client.address();
+    let mut chunks = response.chunks();
+    while let Some(chunk) = chunks.next().await {
+        let mut chunk = chunk.map_err(|source| ClientError::Unreachable {
+            address: address.to_owned(),
+            source,
+        })?;
+        let known = skip.min(u64::try_from(chunk.len()).unwrap_or(u64::MAX));
+        skip -= known;
+        let chunk = chunk.split_off(usize::try_from(known).unwrap_or(chunk.len()));
+        download.lock().write(&chunk)?;
+    }
+    download.lock().out.flush().map_err(cannot_write)
+}
+
+impl DownloadState {
+    /// Prepares to resume a download: returns how many bytes of the new response were already written and must be
+    /// skipped. Fails if the response's `ETag` shows that the file has changed.
+    fn resume(&mut self, tag: Option<String>) -> Result<u64, ClientError> {
+        if self.written > 0 && (self.tag.is_none() || self.tag != tag) {
+            return Err(ClientError::Invalid(
+                "the file changed during the download: try again".to_owned(),
+            ));
+        }
+        self.tag = tag;
+        Ok(self.written)
+    }
+
+    fn write(&mut self, chunk: &[u8]) -> Result<(), ClientError> {
+        self.out.write_all(chunk).map_err(cannot_write)?;
+        progress::advance(chunk.len());
+        self.written += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
+        Ok(())
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+fn cannot_write(error: std::io::Error) -> ClientError {
+    ClientError::Invalid(format!("the output cannot be written: {error}"))
+}
+
+fn own_name(file: &Path) -> anyhow::Result<String> {
+    let name = file.file_name().and_then(|name| name.to_str());
+    name.map(str::to_owned)
+        .with_context(|| format!("{} has no usable file name: give one as NAME", file.display()))
+}
+
+fn render(files: &[FileInfo]) -> String {
+    let row = |file: &FileInfo| {
+        let digest: String = file.sha256.chars().take(DIGEST_CHARS).collect();
+        [
+            file.path.clone(),
+            file.size.to_string(),
+            file.version.to_string(),
+            digest,
+        ]
+    };
+    if files.iter().all(|file| file.source.is_none()) {
+        let rows: Vec<_> = files.iter().map(row).collect();
+        return table::render(["NAME", "BYTES", "VERSION", "SHA256"], &rows);
+    }
+    let rows: Vec<_> = files
+        .iter()
+        .map(|file| {
+            let [path, size, version, digest] = row(file);
+            [
+                path,
+                size,
+                version,
+                digest,
+                file.source.clone().unwrap_or_default(),
+            ]
+        })
+        .collect();
+    table::render(["NAME", "BYTES", "VERSION", "SHA256", "SOURCE"], &rows)
+}
+
+/// The hint for the user when access rules may have hidden files from a listing.
+const FILTERED: &str = "access rules may hide files from you, because your token is missing or not valid: pass the group's token with --token-file";
+
+/// Buffer size for reading a local file.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// Characters of a digest that the table shows. The JSON has all of them.
+const DIGEST_CHARS: usize = 16;
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn without_a_leader_the_command_gives_up_and_says_so() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        drop(listener);
+        let leader = Leader::new(vec![address.clone()], None, Duration::ZERO).unwrap();
+        let error = remove(&leader, "a", None).await.unwrap_err();
+        let text = format!("{error:#}");
+        assert!(
+            text.contains("no leader served the request within 0 s") && text.contains(&address),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn changed_file_is_not_mixed_with_the_former_one() {
+        let mut download = DownloadState {
+            out: Box::new(Vec::new()),
+            written: 0,
+            tag: None,
+        };
+        assert_eq!(download.resume(Some("\"1\"".to_owned())).unwrap(), 0);
+        download.write(b"abc").unwrap();
+        assert_eq!(download.resume(Some("\"1\"".to_owned())).unwrap(), 3);
+        assert!(
+            download
+                .resume(Some("\"2\"".to_owned()))
+                .unwrap_err()
+                .to_string()
+                .contains("changed")
+        );
+    }
+}

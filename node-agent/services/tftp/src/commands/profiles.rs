@@ -1,0 +1,285 @@
+//! `quorate-agent profiles`: lists, shows, assigns and removes the boot profiles of a TFTP group. [`crate::commands::boot`] stores
+//! them.
+
+mod import;
+
+use std::io::Write;
+use std::path::PathBuf;
+
+use admin_client::leader::Leader;
+use anyhow::{bail, ensure};
+use operator_api::admin::boot::{BootDevice, BootProfile, DeviceAction, DeviceEdit, Marked, Selection};
+use operator_api::admin::devices::DevicesQuery;
+use operator_api::config::ServiceKind;
+use serde_json::{Value, json};
+use tftp_server::boot::inventory::DeviceName;
+use cli::target::Target;
+use cli::{listing, output, table};
+use tftp_server::boot::{self, Device, ProfileName};
+
+use crate::commands::devices::{self, Editor};
+
+/// The arguments of `quorate-agent profiles`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    target: Target,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// List the profiles, and what each device boots.
+    Ls {
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Show a profile's loader, kernel, command line and attached files.
+    Show {
+        /// The profile's name.
+        profile: ProfileName,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Choose what devices boot.
+    Assign {
+        /// A profile's name; `local` for the local disk; `raspberry-pi` for the files that a Pi requests by itself.
+        profile: String,
+        /// A MAC address, a UUID, `serial:TEXT`, a device's name, or `default` for all devices without an assignment.
+        #[arg(value_name = "DEVICE", required = true)]
+        devices: Vec<DeviceName>,
+        /// Return each device to its local disk once it has loaded the profile.
+        #[arg(long)]
+        once: bool,
+    },
+    /// Remove the assignments of devices. The default profile then applies to them.
+    Unassign {
+        /// A MAC address, a UUID, `serial:TEXT`, a device's name, or `default`.
+        #[arg(value_name = "DEVICE", required = true)]
+        devices: Vec<DeviceName>,
+    },
+    /// Store a profile for each row of a CSV file with the columns name, kernel, initrd, cmdline, script, attach, loader
+    /// and installs.
+    Import {
+        /// The CSV file. Paths in it are relative to its directory.
+        sheet: PathBuf,
+    },
+    /// Remove a profile that is assigned to no device.
+    Rm {
+        /// The profile's name.
+        profile: ProfileName,
+    },
+}
+
+/// Runs the command against the leader.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    let mut leader = args.target.leader(ServiceKind::Tftp)?;
+    if let Command::Ls { .. } | Command::Show { .. } = args.command {
+        leader = listing::source(&leader, ServiceKind::Tftp).await?;
+    }
+    let text = match args.command {
+        Command::Ls { json } => list(&leader, json).await?,
+        Command::Show { profile, json } => {
+            let name = &profile.to_string();
+            let shown = leader
+                .ask(|client, _| async move { client.boot_profile(name).await })
+                .await?;
+            if json {
+                listing::json(&shown, leader.is_stale())?
+            } else {
+                render(name, &shown)
+            }
+        }
+        Command::Assign {
+            profile,
+            devices,
+            once,
+        } => return assign(&leader, (&profile, once), &devices).await,
+        Command::Unassign { devices } => return unassign(&leader, &devices).await,
+        Command::Import { sheet } => return cli::progress::shown(import::run(&leader, &sheet)).await,
+        Command::Rm { profile } => {
+            let name = &profile.to_string();
+            return leader
+                .ask(|client, _| async move { client.remove_boot_profile(name).await })
+                .await;
+        }
+    };
+    Ok(output::stdout().write_all(text.as_bytes())?)
+}
+
+/// Refuses a one-time default, which the first machine would use up.
+pub(crate) fn check_once(devices: &[DeviceName], once: bool) -> anyhow::Result<()> {
+    ensure!(
+        !(once && devices.contains(&DeviceName::Identifier(Device::Default))),
+        "--once cannot apply to `default`: name each machine"
+    );
+    Ok(())
+}
+
+/// Assigns devices, and warns of those that ProxyDHCP will not answer.
+pub(crate) async fn assign(
+    leader: &Leader,
+    (profile, once): (&str, bool),
+    devices: &[DeviceName],
+) -> anyhow::Result<()> {
+    check_once(devices, once)?;
+    if !once && !devices.is_empty() && output::is_interactive() {
+        confirm_every_boot(leader, profile).await?;
+    }
+    let edits = devices::edits(devices, DeviceAction::Assign)
+        .into_iter()
+        .map(|edit| DeviceEdit {
+            profile: Some(profile.to_owned()),
+            once,
+            ..edit
+        });
+    let edited = Editor::new(leader).apply(&Vec::from_iter(edits)).await?;
+    devices::report(&edited)?;
+    // A mistyped address would otherwise look like a cancellation.
+    for new in edited
+        .iter()
+        .filter(|edited| profile == "local" && !edited.existed)
+    {
+        let name = base::printable(&new.name);
+        writeln!(
+            output::stderr(),
+            "note: the group did not know {name}, so this cancels nothing"
+        )?;
+    }
+    if devices.is_empty() || profile == "local" {
+        return Ok(());
+    }
+    warn_of_proxy_dhcp(leader, devices.iter().any(needs_answer_all)).await
+}
+
+/// Asks before a profile that installs is assigned permanently, which is what a forgotten `--once` does.
+async fn confirm_every_boot(leader: &Leader, name: &str) -> anyhow::Result<()> {
+    // `local` and stored scripts have no record, and the assignment reports any other error.
+    let shown = leader
+        .ask(|client, _| async move { client.boot_profile(name).await })
+        .await;
+    if shown.is_ok_and(|profile| profile.installs) {
+        let question = format!("The profile `{name}` installs a system. Install at every boot?");
+        ensure!(output::agrees(&question)?, "nothing was assigned: add --once");
+    }
+    Ok(())
+}
+
+/// Warns if ProxyDHCP will not answer the devices that were just assigned.
+pub(crate) async fn warn_of_proxy_dhcp(leader: &Leader, needs_answer_all: bool) -> anyhow::Result<()> {
+    let query = DevicesQuery {
+        limit: Some(0),
+        ..DevicesQuery::default()
+    };
+    let warning = match devices::fetch(leader, &query).await.map(|group| group.proxy_dhcp) {
+        Ok(Some(dhcp)) if dhcp.answer_all || !needs_answer_all => return Ok(()),
+        Ok(Some(_)) => format!("{WHY_ANSWER_ALL}: set `proxyDhcp.answerAll`"),
+        Ok(None) => format!(
+            "ProxyDHCP is off: set the option `proxyDhcp`, or let your DHCP server send iPXE to {}",
+            boot::START
+        ),
+        Err(error) => format!("cannot check that ProxyDHCP is on: {error:#}"),
+    };
+    Ok(writeln!(output::stderr(), "warning: {warning}")?)
+}
+
+async fn unassign(leader: &Leader, devices: &[DeviceName]) -> anyhow::Result<()> {
+    let editor = Editor::new(leader);
+    // One edit for each device would find a machine's second port unassigned already.
+    for edit in devices::edits(devices, DeviceAction::Unassign) {
+        let tried = editor.try_out(std::slice::from_ref(&edit)).await?;
+        if tried
+            .iter()
+            .any(|edited| edited.former.is_none() && !edited.had_script)
+        {
+            let device = base::printable(&edit.device);
+            bail!("{device} has no assignment, so nothing was changed: see `quorate-agent profiles ls`");
+        }
+    }
+    devices::report(
+        &editor
+            .apply(&devices::edits(devices, DeviceAction::Unassign))
+            .await?,
+    )
+}
+
+async fn list(leader: &Leader, is_json: bool) -> anyhow::Result<String> {
+    let stored = leader
+        .ask(|client, _| async move { client.boot_profiles().await })
+        .await?;
+    let mut records = devices::list(leader, Selection::All).await?;
+    records.retain(|device| device.assignment.is_some());
+    if is_json {
+        let scripts = stored
+            .scripts
+            .keys()
+            .map(|device| json!({"device": device, "profile": null, "once": false}));
+        let devices = Vec::from_iter(records.iter().flat_map(device_json).chain(scripts));
+        return Ok(listing::json(
+            &json!({"profiles": stored.profiles, "devices": devices}),
+            leader.is_stale(),
+        )?);
+    }
+    devices::warn_of_waiting(&records)?;
+    let profiles = stored
+        .profiles
+        .into_iter()
+        .map(|profile| [profile.name, profile.bytes.to_string()]);
+    let scripts = stored
+        .scripts
+        .into_iter()
+        .map(|(device, path)| [device, format!("the script {path}")]);
+    let devices = records
+        .iter()
+        .map(|device| [device.name.clone(), device.boots()])
+        .chain(scripts);
+    Ok(format!(
+        "{}\n{}",
+        table::render(["PROFILE", "BYTES"], &Vec::from_iter(profiles)),
+        table::render(["DEVICE", "BOOTS"], &Vec::from_iter(devices))
+    ))
+}
+
+/// One object for each identifier. `profile` is what the next boot gets, as `profiles assign` takes it.
+fn device_json(device: &BootDevice) -> impl Iterator<Item = Value> {
+    let next = device
+        .assignment
+        .as_ref()
+        .filter(|own| own.started_unix_ms.is_none() && own.waiting.is_none());
+    let (profile, once) = next.map_or(("local", false), |own| (own.profile.as_str(), own.once));
+    let identifiers = device.identifiers.iter();
+    identifiers.map(move |identifier| json!({"device": identifier, "profile": profile, "once": once}))
+}
+
+fn render(
+    name: &str,
+    Marked {
+        profile, installs, ..
+    }: &Marked<BootProfile>,
+) -> String {
+    let row = |field: &str, value: &str| [field.to_owned(), value.to_owned()];
+    let mut rows = vec![row("loader", profile.loader.as_deref().unwrap_or("ipxe"))];
+    rows.extend(installs.then(|| row("installs", "yes")));
+    rows.extend(profile.script.iter().map(|script| row("script", script)));
+    rows.extend(profile.kernel.iter().map(|kernel| row("kernel", kernel)));
+    rows.extend(profile.initrds.iter().map(|initrd| row("initrd", initrd)));
+    rows.extend((!profile.cmdline.is_empty()).then(|| row("cmdline", &profile.cmdline)));
+    let files = profile.files.iter();
+    rows.extend(files.map(|(name, file)| row(if file.template { "template" } else { "file" }, name)));
+    table::render(["profile", name], &rows)
+}
+
+/// Why some assignments take effect only if ProxyDHCP answers all devices.
+pub const WHY_ANSWER_ALL: &str = "ProxyDHCP recognises devices only by MAC address or UUID, so a serial number or \
+                                  `default` takes effect only if it answers all devices";
+
+/// Whether ProxyDHCP cannot tell from a request that it comes from this device.
+pub(crate) const fn needs_answer_all(device: &DeviceName) -> bool {
+    matches!(
+        device,
+        DeviceName::Identifier(Device::Serial(_) | Device::Default)
+    )
+}

@@ -1,0 +1,159 @@
+//! Translates the TFTP options that may change while the member runs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use member::config::{Effective, Reconfigure};
+use net::outbound::Proxies;
+use operator_api::config::{Deployment, FileSource, ServiceSettings, TftpSettings};
+use replication::Health;
+use tftp_core::transfer::Limits;
+use tftp_server::files::{FileLimits, Files};
+use tftp_server::requests::LiveSettings;
+use tftp_server::rules::{UploadRule, Uploads};
+use tokio::sync::watch;
+use member::service::Inputs;
+
+use crate::sources::{HttpFile, Source, SourceUpdates};
+use super::naming;
+
+/// The key of the alarm about flawed options in the member's health.
+const HEALTH_PART: &str = "tftp options";
+
+pub(super) fn of(effective: &Effective) -> anyhow::Result<&TftpSettings> {
+    match &effective.config.service {
+        ServiceSettings::Tftp(tftp) => Ok(tftp),
+        other => Err(anyhow!("field service.kind cannot change to {}", other.kind())),
+    }
+}
+
+/// Returns the function that passes a changed configuration to the server, its files and its sources.
+pub(super) fn reconfigure(
+    settings: watch::Sender<Arc<LiveSettings>>,
+    files: Files,
+    updates: SourceUpdates,
+    health: Health,
+) -> Reconfigure {
+    Arc::new(move |effective| {
+        let (live, sources) = (live(Inputs::all(effective))?, sources(effective, false)?);
+        let tftp = of(effective)?;
+        match tftp.flaw() {
+            Some(flaw) => health.trouble(HEALTH_PART, flaw),
+            None => health.well(HEALTH_PART),
+        }
+        files.set_limits(file_limits(tftp));
+        live.naming.restrict_caches(&files);
+        settings.send_replace(Arc::new(live));
+        updates.set(sources);
+        Ok(())
+    })
+}
+
+pub(super) fn live(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
+    let tftp = of(inputs.effective)?;
+    let (limits, http) = (&tftp.limits, tftp.http.as_ref().map(|http| &http.limits));
+    let mut naming = naming::naming(
+        tftp,
+        inputs.get("service.mapFile", tftp.map_file.as_ref()),
+        inputs.get("service.usersFile", tftp.users_file.as_ref()),
+    )?;
+    for (prefix, guard) in inputs.effective.guards()? {
+        let rules = of(&guard)?;
+        let input =
+            |option, path: &Option<std::path::PathBuf>| path.as_ref().map(|path| guard.input(option, path));
+        let (map_file, users) = (
+            input("service.mapFile", &rules.map_file),
+            input("service.usersFile", &rules.users_file),
+        );
+        naming = naming.with_guard(prefix, naming::naming(rules, map_file, users)?);
+    }
+    Ok(LiveSettings {
+        sessions_max: limits.sessions_max,
+        sessions_per_client_max: limits.sessions_per_client_max,
+        limits: Limits {
+            retransmissions_max: limits.retransmissions_max,
+            idle_max: Duration::from_secs(limits.idle_seconds_max.into()),
+        },
+        block_size_max: limits.block_size_max,
+        fragments: limits.fragments,
+        window_size_max: limits.window_size_max,
+        naming: Arc::new(naming),
+        uploads: uploads(tftp)?,
+        lists_directories: http.is_some_and(|http| http.list_directories),
+        http_connections_max: http.map_or(0, |http| http.connections_max as usize),
+    })
+}
+
+pub(super) const fn file_limits(tftp: &TftpSettings) -> FileLimits {
+    FileLimits {
+        files_max: tftp.limits.files_max,
+        content_bytes_max: tftp.limits.content_bytes_max.0,
+    }
+}
+
+/// A running member does not set `checks_ca`, so that a missing `caFile` stops only its source.
+pub(super) fn sources(effective: &Effective, checks_ca: bool) -> anyhow::Result<BTreeMap<String, Source>> {
+    let config = &effective.config;
+    // Pods mount the same volumes, and the members of `local` share one machine.
+    let shares_directories = config.deployment() != Deployment::Machine;
+    let sources = of(effective)?.sources.iter().map(|configured| {
+        let name = configured.name();
+        let source = match configured {
+            FileSource::Directory {
+                directory,
+                prefix,
+                member,
+                ..
+            } => {
+                let source = Source::directory(directory, prefix);
+                match member {
+                    Some(member) => source.tied_to(member),
+                    None if shares_directories => source,
+                    None => source.on_each_machine(config.data_dir.join("sources").join(name)),
+                }
+            }
+            FileSource::Http {
+                url,
+                sha256,
+                path,
+                bytes_max,
+                ca_file,
+                ..
+            } => {
+                let file = HttpFile {
+                    url,
+                    sha256,
+                    path,
+                    bytes_max: bytes_max.0,
+                    ca_file: ca_file.as_deref(),
+                };
+                let proxies = Proxies::from_environment(&member::config::file::environment);
+                let open = if checks_ca {
+                    Source::http
+                } else {
+                    Source::http_unchecked
+                };
+                open(&file, proxies).with_context(|| format!("source {name}"))?
+            }
+        };
+        Ok((name.to_owned(), source))
+    });
+    sources.collect()
+}
+
+fn uploads(tftp: &TftpSettings) -> anyhow::Result<Uploads> {
+    let rules = tftp.uploads.iter().map(|rule| {
+        Ok(UploadRule {
+            prefix: rule.prefix.clone(),
+            overwrite: rule.overwrite,
+            from: naming::networks(&rule.from).context("tftp option uploads")?,
+            leader_only: rule.leader_only,
+        })
+    });
+    Ok(Uploads {
+        rules: rules.collect::<anyhow::Result<_>>()?,
+        bytes_max: tftp.limits.upload_bytes_max.0,
+    })
+}
