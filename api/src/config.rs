@@ -26,7 +26,9 @@ pub use crate::services::tftp::proxy_dhcp::ProxyDhcp;
 pub use crate::services::tftp::sources::{FileSource, LOCAL_ROOT};
 pub use crate::services::tftp::uploads::UploadRule;
 pub use crate::services::tftp::{TftpOptions, TftpSettings};
-pub use crate::services::{Protocol, ServiceKind, ServiceSettings, Unknown};
+pub use crate::services::{
+    Description, Listeners, OtherSettings, Protocol, ServiceKind, ServiceSettings, Unknown,
+};
 pub use archive::{
     ArchiveConfig, ArchivedBackup, ContinuousBackup, DEFAULT_KEEP_VARIABLE, OWN_ARCHIVE_VARIABLE,
 };

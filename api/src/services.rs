@@ -7,50 +7,62 @@
 pub mod adc;
 pub mod kv;
 pub(crate) mod options;
+mod other;
 pub mod tftp;
 
-use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+use std::path::Path;
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use adc::AdcSettings;
 use kv::KvSettings;
 use tftp::TftpSettings;
 
 pub use options::Unknown;
+pub use other::OtherSettings;
 
 /// Generates every item that enumerates the services. Each line gives a service's name, its configuration type, and the
 /// module that describes it.
 macro_rules! services {
     ($($(#[$about:meta])* $kind:ident($config:ty) in $file:ident;)+) => {
         /// The services Quorate runs. One group (one custom resource) runs one of them.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(rename_all = "lowercase")]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum ServiceKind {
             $($(#[$about])* $kind,)+
+            /// A service that one binary adds, and that has no custom resource.
+            Other(&'static Description),
         }
 
         impl ServiceKind {
-            /// Every service, in display order.
+            /// Every service that Quorate ships, in display order.
             pub const ALL: [Self; [$(ServiceKind::$kind),+].len()] = [$(Self::$kind),+];
 
             /// The options in `service`, by their names there.
             pub(crate) fn declarations(self) -> Vec<crate::config::Declaration> {
                 match self {
                     $(Self::$kind => <$config as options::Declared>::declarations(),)+
+                    Self::Other(_) => OtherSettings::declarations(),
                 }
             }
 
             const fn description(self) -> &'static Description {
                 match self {
                     $(Self::$kind => &$file::DESCRIPTION,)+
+                    Self::Other(description) => description,
                 }
             }
         }
 
         /// The service of a group and its options: a union with the discriminator `kind`.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-        #[serde(tag = "kind", rename_all = "lowercase")]
+        #[serde(remote = "Self", tag = "kind", rename_all = "lowercase")]
         pub enum ServiceSettings {
             $($(#[$about])* $kind($config),)+
+            /// The options of a [`ServiceKind::Other`].
+            #[serde(skip)]
+            Other(OtherSettings),
         }
 
         impl ServiceSettings {
@@ -59,6 +71,7 @@ macro_rules! services {
             pub const fn kind(&self) -> ServiceKind {
                 match self {
                     $(Self::$kind(_) => ServiceKind::$kind,)+
+                    Self::Other(options) => options.kind,
                 }
             }
 
@@ -66,14 +79,16 @@ macro_rules! services {
             pub fn validate(&self) -> Result<(), String> {
                 match self {
                     $(Self::$kind(options) => options.validate(),)+
+                    Self::Other(_) => Ok(()),
                 }
             }
 
             /// The address that the leader serves.
             #[must_use]
-            pub const fn listen(&self) -> std::net::SocketAddr {
+            pub const fn listen(&self) -> SocketAddr {
                 match self {
                     $(Self::$kind(options) => options.listen,)+
+                    Self::Other(options) => options.listen,
                 }
             }
 
@@ -82,6 +97,7 @@ macro_rules! services {
             pub fn client_tls(&self) -> Option<&$crate::config::ServerTls> {
                 match self {
                     $(Self::$kind(options) => options.client_tls(),)+
+                    Self::Other(_) => None,
                 }
             }
         }
@@ -92,7 +108,6 @@ macro_rules! services {
     };
 }
 
-// Add new services at the end: `quorate-agent local` derives each service's ports from its position in this list.
 services! {
     /// A TFTP server (RFC 1350 and its extensions).
     Tftp(TftpSettings) in tftp;
@@ -102,21 +117,39 @@ services! {
     Adc(Box<AdcSettings>) in adc;
 }
 
-/// A service's static properties, such as its name and ports.
-struct Description {
-    name: &'static str,
-    title: &'static str,
-    protocol: Protocol,
-    client_port: u16,
-    service_port: u16,
-    local_member_port_offset: Option<u16>,
-    state_is_everything: bool,
-    answers_alone: bool,
-    has_web: bool,
+/// A service's static properties. [`ServiceKind`] has a method for each, which says what it means.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[expect(missing_docs, reason = "the methods of `ServiceKind` document the fields")]
+pub struct Description {
+    pub name: &'static str,
+    pub title: &'static str,
+    /// Its number among the services, from which its admin and peer ports follow.
+    pub position: u16,
+    pub protocol: Protocol,
+    pub client_port: u16,
+    pub service_port: u16,
+    pub local_member_port_offset: Option<u16>,
+    pub has_files: bool,
+    pub has_caches: bool,
+    pub has_client_ca: bool,
+    pub reencrypts_backups: bool,
+    pub answers_alone: bool,
+    pub has_web: bool,
+}
+
+/// The settings of a service that follow from a member's machine.
+#[derive(Debug, Clone, Copy)]
+pub struct Listeners<'a> {
+    /// The address where the leader serves clients.
+    pub leader: SocketAddr,
+    /// The member's own address for clients. `None` when only the leader serves clients.
+    pub own: Option<SocketAddr>,
+    /// The file with the key that encrypts users' passwords, for a service that stores any.
+    pub password_key_file: &'a Path,
 }
 
 /// The transport protocol of a service's client port.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
     /// UDP.
     Udp,
@@ -124,18 +157,112 @@ pub enum Protocol {
     Tcp,
 }
 
+impl Serialize for ServiceKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+impl<'de> Deserialize<'de> for ServiceKind {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?
+            .parse()
+            .map_err(D::Error::custom)
+    }
+}
+
+impl std::str::FromStr for ServiceKind {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        Self::known().find(|kind| kind.name() == name).ok_or_else(|| {
+            let known = Vec::from_iter(Self::known().map(Self::name)).join(", ");
+            format!("unknown service `{name}`; the services are {known}")
+        })
+    }
+}
+
+impl Serialize for ServiceSettings {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Other(options) => options.serialize(serializer),
+            shipped => Self::serialize(shipped, serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for ServiceSettings {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let fields = serde_json::Value::deserialize(deserializer)?;
+        match fields["kind"].as_str().map(str::parse) {
+            Some(Ok(ServiceKind::Other(_))) => OtherSettings::deserialize(fields).map(Self::Other),
+            _ => Self::deserialize(fields),
+        }
+        .map_err(D::Error::custom)
+    }
+}
+
 impl ServiceSettings {
+    /// The default options of a service outside Kubernetes. Apply the user's options, and then call [`Self::complete`].
+    #[must_use]
+    pub fn at(kind: ServiceKind, member: &Listeners<'_>) -> Self {
+        let listen = member.leader;
+        match kind {
+            ServiceKind::Tftp => Self::Tftp(TftpSettings::at(listen)),
+            ServiceKind::Kv => Self::Kv(KvSettings::at(listen, member.own.unwrap_or(listen))),
+            ServiceKind::Adc => Self::Adc(Box::new(AdcSettings::on_machine(listen))),
+            ServiceKind::Other(_) => Self::Other(OtherSettings::at(kind, listen)),
+        }
+    }
+
+    /// Fills in what follows from both the machine and the user's options.
+    pub fn complete(&mut self, member: &Listeners<'_>) -> Result<(), String> {
+        match self {
+            Self::Adc(hub) => hub.complete(member),
+            _ => Ok(()),
+        }
+    }
+
+    /// The CAs of the clients' certificates, if the service checks any.
+    #[must_use]
+    pub fn client_ca_file(&self) -> Option<&Path> {
+        match self {
+            Self::Kv(store) => store.client_ca_file.as_deref(),
+            _ => None,
+        }
+    }
+
+    /// The file with the key that encrypts users' passwords, if the service stores any.
+    #[must_use]
+    pub fn password_key_file(&self) -> Option<&Path> {
+        match self {
+            Self::Adc(hub) => hub.password_key_file.as_deref(),
+            _ => None,
+        }
+    }
+
+    /// Whether the last running member takes the virtual IP, and serves from its own disk.
+    #[must_use]
+    pub const fn serves_without_quorum(&self) -> bool {
+        matches!(self, Self::Tftp(tftp) if tftp.limits.serve_without_quorum)
+    }
+
     /// Like [`Self::validate`], but accepts the mistakes with which earlier versions ran. A member starts with them, and
     /// raises an alarm.
     pub fn validate_runnable(&self) -> Result<(), String> {
         match self {
             Self::Tftp(options) => options.validate_runnable(),
-            Self::Kv(_) | Self::Adc(_) => self.validate(),
+            _ => self.validate(),
         }
     }
 }
 
 impl ServiceKind {
+    /// The service that `quorate-agent backup` selects where several run.
+    pub const USUAL_FOR_BACKUP: Self = Self::Kv;
+    /// The service that `quorate-agent members` selects where several run.
+    pub const USUAL_FOR_MEMBERS: Self = Self::Tftp;
+
     /// The error message of an agent binary that was built without this service.
     #[must_use]
     pub fn missing_feature(self) -> String {
@@ -177,13 +304,13 @@ impl ServiceKind {
     /// The first member's admin port under `quorate-agent local`. The other members use the following ports.
     #[must_use]
     pub const fn local_admin_port(self) -> u16 {
-        9401 + LOCAL_PORTS * self as u16
+        9401 + LOCAL_PORTS * self.description().position
     }
 
     /// The first member's peer port under `quorate-agent local`. The other members use the following ports.
     #[must_use]
     pub const fn local_peer_port(self) -> u16 {
-        7401 + LOCAL_PORTS * self as u16
+        7401 + LOCAL_PORTS * self.description().position
     }
 
     /// Offset from the leader's client port to the first member's own client port, under `quorate-agent local`. The
@@ -193,11 +320,29 @@ impl ServiceKind {
         self.description().local_member_port_offset
     }
 
-    /// Whether the replicated state contains all of the service's data, so that a backup of the state is complete.
-    /// False for TFTP, which stores file content separately.
+    /// Whether the service has files, whose content is stored outside the log and the replicated state.
     #[must_use]
-    pub const fn state_is_everything(self) -> bool {
-        self.description().state_is_everything
+    pub const fn has_files(self) -> bool {
+        self.description().has_files
+    }
+
+    /// Whether the service can run as an edge cache.
+    #[must_use]
+    pub const fn has_caches(self) -> bool {
+        self.description().has_caches
+    }
+
+    /// Whether the service can require certificates of its clients.
+    #[must_use]
+    pub const fn has_client_ca(self) -> bool {
+        self.description().has_client_ca
+    }
+
+    /// Whether a full backup encrypts the state's passwords with a key of its own. Commands compare encrypted
+    /// passwords, so the log cannot be replayed on such a backup.
+    #[must_use]
+    pub const fn reencrypts_backups(self) -> bool {
+        self.description().reencrypts_backups
     }
 
     /// Whether members also serve HTTP on a separate port.

@@ -88,6 +88,7 @@ fn group_kind(group: &Validated) -> GroupKind {
         operator_api::ServiceKind::Tftp => GroupKind::TftpCluster,
         operator_api::ServiceKind::Kv => GroupKind::KvCluster,
         operator_api::ServiceKind::Adc => GroupKind::AdcHub,
+        operator_api::ServiceKind::Other(_) => unreachable!("only a custom resource makes a group"),
     }
 }
 

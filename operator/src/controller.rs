@@ -144,7 +144,7 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
                     .await
             }
             ServiceKind::Kv => report_unobserved(&context.shared.client, &context.users, exists).await,
-            ServiceKind::Adc => std::future::pending().await,
+            _ => std::future::pending().await,
         }
     };
     tokio::select! {

@@ -1,6 +1,6 @@
 //! Who decides an option, when a change takes effect, and who may make it. Each option states this beside its field.
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use serde_json::Value;
 
@@ -46,7 +46,11 @@ impl Declaration {
     pub fn of_service(kind: ServiceKind) -> &'static [Self] {
         static SERVICES: LazyLock<[Vec<Declaration>; ServiceKind::ALL.len()]> =
             LazyLock::new(|| ServiceKind::ALL.map(ServiceKind::declarations));
-        &SERVICES[kind as usize]
+        static OTHER: OnceLock<Vec<Declaration>> = OnceLock::new();
+        match ServiceKind::ALL.iter().position(|shipped| *shipped == kind) {
+            Some(position) => &SERVICES[position],
+            None => OTHER.get_or_init(|| kind.declarations()),
+        }
     }
 
     /// The option's name without those of its parents, such as `usersMax`.

@@ -248,7 +248,7 @@ pub fn placeholder(kind: ServiceKind) -> Value {
     let endpoint = json!({"listen": ANYWHERE, "advertise": "member:1"});
     let mut service = json!({"kind": kind, "listen": ANYWHERE});
     match kind {
-        ServiceKind::Tftp => {}
+        ServiceKind::Tftp | ServiceKind::Other(_) => {}
         ServiceKind::Kv => service["memberListen"] = ANYWHERE.into(),
         ServiceKind::Adc => service["passwordKeyFile"] = "/password-key".into(),
     }

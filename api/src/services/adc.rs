@@ -16,11 +16,15 @@ use crate::config::ServerTls;
 pub(super) const DESCRIPTION: Description = Description {
     name: "adc",
     title: "ADC hub",
+    position: 2,
     protocol: Protocol::Tcp,
     client_port: 1511,
     service_port: 1511,
     local_member_port_offset: Some(10),
-    state_is_everything: true,
+    has_files: false,
+    has_caches: false,
+    has_client_ca: false,
+    reencrypts_backups: true,
     answers_alone: false,
     has_web: false,
 };
@@ -550,6 +554,25 @@ impl AdcSettings {
             users_file: None,
             tls: None,
         }
+    }
+
+    /// The defaults outside Kubernetes.
+    pub(super) fn on_machine(listen: SocketAddr) -> Self {
+        let mut hub = Self::at(listen, None);
+        if listen.ip().is_loopback() {
+            // All users connect from loopback, so disable the per-address limit by default.
+            hub.limits.connections_per_address_max = 0;
+        }
+        hub
+    }
+
+    pub(super) fn complete(&mut self, member: &super::Listeners<'_>) -> Result<(), String> {
+        self.listen = member.leader;
+        self.validate()?;
+        self.member_listen = member.own.filter(|_| self.frontends == AdcFrontends::EveryMember);
+        self.password_key_file
+            .get_or_insert_with(|| member.password_key_file.to_owned());
+        Ok(())
     }
 
     /// The server certificate of the client port; `None` without TLS.

@@ -16,11 +16,15 @@ use crate::config::ServerTls;
 pub(super) const DESCRIPTION: Description = Description {
     name: "kv",
     title: "Key-value store",
+    position: 1,
     protocol: Protocol::Tcp,
     client_port: 2390,
     service_port: 2390,
     local_member_port_offset: Some(1),
-    state_is_everything: true,
+    has_files: false,
+    has_caches: true,
+    has_client_ca: true,
+    reencrypts_backups: false,
     answers_alone: true,
     has_web: false,
 };

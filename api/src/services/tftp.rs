@@ -28,12 +28,16 @@ use uploads::UploadRule;
 pub(super) const DESCRIPTION: Description = Description {
     name: "tftp",
     title: "TFTP server",
+    position: 0,
     protocol: Protocol::Udp,
     client_port: 6969,
     // Where clients send their first request (RFC 1350 §4).
     service_port: 69,
     local_member_port_offset: None,
-    state_is_everything: false,
+    has_files: true,
+    has_caches: true,
+    has_client_ca: false,
+    reencrypts_backups: false,
     answers_alone: false,
     has_web: true,
 };

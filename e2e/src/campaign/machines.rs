@@ -241,6 +241,7 @@ impl<'a> Rack<'a> {
                     ],
                     ServiceKind::Kv => ports.map(|port| (at(port), PROTECTED.to_owned())).into(),
                     ServiceKind::Adc => ports.map(|port| (at(port), format!("guest{number}"))).into(),
+                    ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
                 }
             }),
         })
@@ -268,6 +269,7 @@ impl<'a> Rack<'a> {
                 json!({"usersMax": edited, "connectionsPerAddressMax": 0}),
                 json!({"registeredOnly": true}),
             ),
+            ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
         };
         let setup = self.setup.clone().options(options);
         let mut file = setup

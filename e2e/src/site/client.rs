@@ -58,6 +58,7 @@ impl ServiceClient {
             ServiceKind::Tftp => site.admin_command(&["files", "put"])?,
             ServiceKind::Adc => site.admin_command(&["adc", "account", "put"])?,
             ServiceKind::Kv => Command::new("false"),
+            ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
         };
         Ok(Self {
             service,

@@ -161,6 +161,7 @@ impl Setup {
             ServiceKind::Tftp => ("TftpCluster", "tftpcluster"),
             ServiceKind::Kv => ("KvCluster", "kvcluster"),
             ServiceKind::Adc => ("AdcHub", "adchub"),
+            ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
         };
         let mut spec = json!({"replicas": self.members});
         extend(&mut spec, self.options.clone());

@@ -62,6 +62,7 @@ pub fn store_machine(machines: &mut Machines, service: ServiceKind) -> anyhow::R
         ServiceKind::Tftp => store_profiles(machines)?,
         ServiceKind::Kv => store_users()?,
         ServiceKind::Adc => fs::write(disk.join("keyprint"), presented_keyprint()?)?,
+        ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
     }
     store_config(machines, service)?;
     Stored(machines, service).store()?;
@@ -216,6 +217,7 @@ fn secret_file(service: ServiceKind) -> (&'static str, String) {
         ServiceKind::Tftp => ("usersFile", format!("phone:{PASSWORD}")),
         ServiceKind::Kv => ("tokensFile", tokens.to_string()),
         ServiceKind::Adc => ("usersFile", accounts.to_string()),
+        ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
     }
 }
 
@@ -228,6 +230,7 @@ fn store_config(machines: &Machines, service: ServiceKind) -> anyhow::Result<()>
         }),
         ServiceKind::Kv => json!({"valueBytesMax": 100}),
         ServiceKind::Adc => json!({"name": "Configured"}),
+        ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
     };
     let (option, content) = secret_file(service);
     (options["kind"], options[option]) = (json!(service), json!("secrets"));
@@ -245,6 +248,7 @@ fn check(machines: &Machines, service: ServiceKind) -> anyhow::Result<()> {
         ServiceKind::Tftp => check_profiles(),
         ServiceKind::Kv => check_users(),
         ServiceKind::Adc => check_hub(machines),
+        ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
     })?;
     // Without it, a command would also find the data directories of the other origins.
     let dir = format!("--dir {DISK}/{service}");

@@ -34,6 +34,7 @@ fn check(group: &Group, service: ServiceKind, release: &str, is_restored: bool) 
             }
             Ok(())
         }
+        ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Imports form no cycle in the daemon, its parts and the boot server. `replication` also keeps the layers in its `lib.rs`.
+//! Imports form no cycle in a member and the services' servers. `replication` also keeps the layers in its `lib.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -173,24 +173,15 @@ fn cyclic_modules(sources: &BTreeMap<Module, String>) -> Vec<String> {
 }
 
 #[test]
-fn modules_of_the_daemon_and_the_boot_server_form_no_cycle() {
-    let agent = source_root().join("node-agent");
-    let daemon = [
-        ".",
-        "admin",
-        "config",
-        "health",
-        "keys",
-        "kubernetes",
-        "status-page",
-        "telemetry",
-    ];
-    let tftp = fs::read_dir(agent.join("services/tftp"))
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    let tftp = Vec::from_iter(tftp.filter(|folder| folder.join("src").is_dir()));
-    assert!(tftp.len() > 5, "{tftp:?}");
-    for folder in daemon.map(|name| agent.join(name)).into_iter().chain(tftp) {
+fn modules_of_a_member_and_of_the_servers_form_no_cycle() {
+    for folder in [
+        "platform/member",
+        "platform/keys",
+        "platform/net",
+        "services/tftp/server",
+        "services/kv/server",
+    ] {
+        let folder = source_root().join("node-agent").join(folder);
         let mut sources = BTreeMap::new();
         read_modules(&folder.join("src"), &[], &mut sources).unwrap();
         let found = cyclic_modules(&sources);

@@ -8,29 +8,33 @@ use crate::tidy::{code, is_test, sources, without_tests};
 /// Each file that opens a socket, then the file and the call that decide who is served there.
 const GUARDED: [(&str, &str, &str); 10] = [
     (
-        "services/tftp/proxy-dhcp/src/lib.rs",
-        "services/tftp/proxy-dhcp/src/lib.rs",
-        ".rules()",
-    ),
-    ("admin/src/server.rs", "admin/src/routes.rs", "access::decide"),
-    (
-        "services/tftp/server/src/socket.rs",
-        "services/tftp/server/src/leader/requests.rs",
+        "services/tftp/server/src/dhcp.rs",
+        "services/tftp/server/src/dhcp.rs",
         ".rules()",
     ),
     (
-        "services/tftp/server/src/read_only/download.rs",
-        "services/tftp/server/src/read_only.rs",
+        "platform/member/src/admin/server.rs",
+        "platform/member/src/admin/routes.rs",
+        "access::decide",
+    ),
+    (
+        "services/tftp/server/src/tftp/socket.rs",
+        "services/tftp/server/src/tftp/leader/requests.rs",
         ".rules()",
     ),
     (
-        "services/tftp/http/src/lib.rs",
-        "services/tftp/http/src/lib.rs",
+        "services/tftp/server/src/tftp/read_only/download.rs",
+        "services/tftp/server/src/tftp/read_only.rs",
+        ".rules()",
+    ),
+    (
+        "services/tftp/server/src/http.rs",
+        "services/tftp/server/src/http.rs",
         ".await_rules()",
     ),
     (
-        "services/tftp/proxy-dhcp/src/socket.rs",
-        "services/tftp/proxy-dhcp/src/lib.rs",
+        "services/tftp/server/src/dhcp/socket.rs",
+        "services/tftp/server/src/dhcp.rs",
         ".rules()",
     ),
     (
@@ -39,35 +43,46 @@ const GUARDED: [(&str, &str, &str); 10] = [
         ".await_rules()",
     ),
     (
-        "services/kv/src/server.rs",
-        "services/kv/src/server/listener.rs",
+        "services/kv/server/src/server.rs",
+        "services/kv/server/src/server/listener.rs",
         ".await_rules()",
     ),
     (
-        "replication/src/node/lifecycle.rs",
-        "replication/src/node/bootstrap_server.rs",
+        "platform/replication/src/node/lifecycle.rs",
+        "platform/replication/src/node/bootstrap_server.rs",
         ".await_rules()",
     ),
     (
-        "front/src/connections.rs",
-        "services/kv/src/server/listener.rs",
+        "platform/net/src/front/connections.rs",
+        "services/kv/server/src/server/listener.rs",
         ".await_rules()",
     ),
 ];
 
 /// The other files that open a socket, each with the reason why it serves none of a group's data.
-const WITHOUT_DATA: [(&str, &str); 11] = [
-    ("config/src/machine/advertise.rs", "looks up a route"),
-    ("services/tftp/server/src/mtu.rs", "looks up a route"),
-    ("health/src/probe.rs", "sends probes"),
-    ("gossip/src/driver.rs", "exchanges signed membership facts"),
-    ("front/src/listener.rs", "opens the sockets of the guarded files"),
-    ("local/src/listener.rs", "passes its sockets to the members"),
-    ("local/src/trial.rs", "finds free ports"),
-    ("admin/src/files_command_tests.rs", "is a test"),
-    ("outbound/src/scripted.rs", "is a server for tests"),
+const WITHOUT_DATA: [(&str, &str); 10] = [
     (
-        "services/kv/src/server/monitoring.rs",
+        "platform/member/src/config/machine/advertise.rs",
+        "looks up a route",
+    ),
+    ("services/tftp/server/src/tftp/mtu.rs", "looks up a route"),
+    ("platform/member/src/health/probe.rs", "sends probes"),
+    (
+        "platform/net/src/gossip/driver.rs",
+        "exchanges signed membership facts",
+    ),
+    (
+        "platform/net/src/front/listener.rs",
+        "opens the sockets of the guarded files",
+    ),
+    (
+        "platform/cli/src/local/listener.rs",
+        "passes its sockets to the members",
+    ),
+    ("platform/cli/src/local/trial.rs", "finds free ports"),
+    ("platform/net/src/outbound/scripted.rs", "is a server for tests"),
+    (
+        "services/kv/server/src/server/monitoring.rs",
         "serves metrics and probes",
     ),
     ("operator/src/metrics.rs", "serves the operator's metrics"),

@@ -6,5 +6,6 @@ mod images;
 mod layers;
 mod listeners;
 mod manual;
+mod platform;
 mod tidy;
 mod words;

@@ -12,27 +12,24 @@ use e2e::program::source_root;
 /// covers two subjects.
 const LINES_MAX: usize = 800;
 
-/// The roles in a service folder that are pure (`server.rs` is the one that is not), as files or as folders.
-const PURE: [&str; 12] = [
-    "access", "packet", "message", "transfer", "upload", "session", "state", "netascii", "path", "names",
-    "outbox", "peer",
-];
-
-/// The pure files and folders of the key-value service.
-const PURE_IN_KV: &[&str] = &[
-    "api/src",
-    "etcd/src",
-    "etcd-snapshot/src",
-    "store/src",
-    "requests/src/access.rs",
-    "requests/src/access/table.rs",
-    "requests/src/access/tokens.rs",
-    "requests/src/outbox/log.rs",
-    "requests/src/outbox/queue.rs",
-    "requests/src/peer.rs",
-    "requests/src/peer",
-    "requests/src/writes/quota.rs",
-    "cache/src/sync.rs",
+/// The pure files and folders below `node-agent/services`.
+const PURE_IN_SERVICES: &[&str] = &[
+    "adc/core",
+    "tftp/core",
+    "tftp/server/src/rules/names.rs",
+    "tftp/server/src/rules/names",
+    "kv/api/src",
+    "kv/core",
+    "kv/etcd/src",
+    "kv/server/src/requests/access.rs",
+    "kv/server/src/requests/access/table.rs",
+    "kv/server/src/requests/access/tokens.rs",
+    "kv/server/src/requests/outbox/log.rs",
+    "kv/server/src/requests/outbox/queue.rs",
+    "kv/server/src/requests/peer.rs",
+    "kv/server/src/requests/peer",
+    "kv/server/src/requests/writes/quota.rs",
+    "kv/server/src/cache/sync.rs",
 ];
 
 /// The operator's pure files and folders. Each uses only those before it.
@@ -68,106 +65,51 @@ const IMPURE: [&str; 10] = [
 /// The only crates that may use `kube`. Members speak to the API server without it.
 const WITH_KUBE: [&str; 3] = ["operator", "operator-api", "quorate-kubectl"];
 
-/// Dependencies that only a crate's tests may have.
-const TEST_ARROWS: [(&str, &str); 4] = [
-    ("admin-server", "cli"),
-    ("node-agent", "e2e"),
-    ("node-agent", "kv-client"),
-    ("e2e", "address"),
-];
-
-/// Which of our crates each crate may use, besides `base` and `parse`. `kv-client` uses the store only in its tests.
+/// Which of our crates each crate may use, besides `base`. Those after a `+` are only for its tests.
 const ARROWS: &str = "
     base:;
-    parse:;
     operator-api:;
     admin-client: operator-api;
     operator: admin-client operator-api;
     quorate-kubectl: admin-client operator-api;
+    heap:;
     wal:;
     base2histogram:;
     replication: wal;
-    address:;
-    gossip:;
-    heap:;
-    outbound:;
-    front: replication;
-    adc: front replication;
+    net: replication;
+    keys: net operator-api replication;
+    backup: admin-client keys net operator-api replication + adc-core kv-core tftp-core;
+    member: admin-client backup heap keys net operator-api replication;
+    cli: admin-client backup keys member operator-api replication + adc kv tftp;
+    adc-core: operator-api replication;
+    adc: adc-core admin-client backup cli keys member net operator-api replication;
     kv-api:;
-    kv-store: kv-api replication;
     etcd-api:;
-    etcd-snapshot:;
-    kv-client: kv kv-api replication;
-    tftp-protocol:;
-    tftp-inventory:;
-    tftp-files: replication tftp-inventory tftp-protocol;
-    tftp-sources: outbound replication tftp-files;
-    tftp-boot: replication tftp-files tftp-inventory;
-    tftp-rules: replication tftp-boot tftp-files tftp-protocol;
-    tftp-requests: replication tftp-boot tftp-files tftp-protocol tftp-rules;
-    tftp-server: front replication tftp-boot tftp-files tftp-protocol tftp-requests tftp-rules;
-    tftp-http: front replication tftp-boot tftp-files tftp-requests tftp-rules;
-    tftp-proxy-dhcp: replication tftp-boot tftp-files tftp-protocol tftp-requests;
-    tftp: replication tftp-boot tftp-files tftp-http tftp-protocol tftp-proxy-dhcp tftp-requests tftp-rules
-        tftp-server tftp-sources;
-    backup: adc admin-client etcd-snapshot keys kv operator-api outbound replication tftp;
-    keys: gossip operator-api replication;
-    member-config: address keys operator-api replication;
-    health: gossip keys member-config operator-api replication tftp-protocol;
-    telemetry: member-config operator-api replication;
-    status-page: admin-client operator-api replication;
-    kubernetes-client: health operator-api outbound replication;
-    admin-server: admin-client backup front health member-config operator-api replication status-page telemetry;
-    cli: adc admin-client backup kv-client member-config operator-api replication tftp;
-    local: admin-client backup cli keys member-config operator-api replication;
-    node-agent: adc address admin-client admin-server backup cli gossip health heap keys kubernetes-client kv local
-        member-config operator-api outbound replication telemetry tftp;
+    kv-core: kv-api replication;
+    kv-server: etcd-api kv-api kv-core net operator-api replication;
+    kv-client: kv-api + kv-core kv-server operator-api replication;
+    kv: admin-client backup cli etcd-api keys kv-client kv-core kv-server member operator-api replication;
+    tftp-core: replication;
+    tftp-server: net operator-api replication tftp-core;
+    tftp: admin-client backup cli member net operator-api replication tftp-core tftp-server;
+    node-agent: adc cli kv member operator-api tftp + e2e kv-client;
     linearizability:;
     etcd-clients: etcd-api linearizability;
-    simulation: etcd-clients kv linearizability outbound replication wal;
-    e2e: etcd-clients linearizability operator-api;
+    simulation: etcd-clients kv-api kv-core kv-server linearizability net replication wal;
+    counter: backup cli member net operator-api replication + e2e;
+    e2e: etcd-clients linearizability operator-api + net;
     bench: e2e etcd-api operator-api;
 ";
 
-fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
+/// For each crate, the crates that it may use, and those that only its tests may.
+fn arrows() -> BTreeMap<&'static str, [BTreeSet<&'static str>; 2]> {
     let rows = ARROWS.split(';').filter_map(|row| row.trim().split_once(':'));
-    let rows = rows.map(|(name, used)| (name, used.split_whitespace().collect()));
-    let mut arrows = BTreeMap::from_iter(rows.chain(kv_arrows()));
-    for allowed in arrows.values_mut() {
-        allowed.extend(["base", "parse"]);
-    }
-    arrows
-}
-
-/// The layers of the key-value service above its store. Neither front end may use the other.
-fn kv_arrows() -> [(&'static str, BTreeSet<&'static str>); 6] {
-    let uses = |crates: &[&'static str]| {
-        BTreeSet::from_iter([crates, &["kv-api", "kv-store", "replication"]].concat())
-    };
-    let (requests, transport) = ("kv-requests", "kv-transport");
-    [
-        (requests, uses(&["front"])),
-        (transport, uses(&[requests])),
-        ("kv-native", uses(&[requests, transport])),
-        (
-            "kv-etcd-server",
-            uses(&[requests, transport, "base", "etcd-api", "etcd-snapshot"]),
-        ),
-        ("kv-cache", uses(&[requests, transport, "kv-native", "front"])),
-        // Only its tests and the simulation use etcd's messages.
-        (
-            "kv",
-            uses(&[
-                requests,
-                transport,
-                "kv-native",
-                "kv-etcd-server",
-                "kv-cache",
-                "front",
-                "etcd-api",
-            ]),
-        ),
-    ]
+    rows.map(|(name, used)| {
+        let (always, in_tests) = used.split_once('+').unwrap_or((used, ""));
+        let always = always.split_whitespace().chain(["base"]);
+        (name, [always.collect(), in_tests.split_whitespace().collect()])
+    })
+    .collect()
 }
 
 /// Every Rust file of the tree with its text, by its path from the top.
@@ -242,21 +184,10 @@ fn stem(path: &Path, depth: usize) -> Option<&str> {
     Path::new(path.iter().nth(depth)?).file_stem()?.to_str()
 }
 
-/// Whether a file has a pure role: `<service>/src/<role>.rs`,
-/// `<service>/src/<role>/....rs`, and the operator's.
+/// Whether a file is among those that must be pure.
 fn is_pure(path: &Path) -> bool {
-    let kv = Path::new("node-agent/services/kv");
-    if PURE_IN_KV.iter().any(|pure| path.starts_with(kv.join(pure))) {
-        return true;
-    }
-    if path.starts_with("node-agent/services/tftp/inventory") {
-        return true;
-    }
     if let Ok(inside) = path.strip_prefix("node-agent/services") {
-        // The boot server's crates are one folder deeper.
-        let has_roles = ["protocol", "files", "rules"].map(|name| Path::new("tftp").join(name));
-        let depth = 2 + usize::from(has_roles.iter().any(|folder| inside.starts_with(folder)));
-        return stem(inside, depth).is_some_and(|role| PURE.contains(&role));
+        return PURE_IN_SERVICES.iter().any(|pure| inside.starts_with(pure));
     }
     let programs = [
         ("operator/src", PURE_IN_OPERATOR.as_slice()),
@@ -358,7 +289,7 @@ fn no_binary_holds_the_path_of_its_clone() {
 }
 
 /// Runs cargo in the root of the sources, and returns what it prints.
-fn cargo(arguments: &str) -> anyhow::Result<String> {
+pub(crate) fn cargo(arguments: &str) -> anyhow::Result<String> {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(arguments.split(' ')).current_dir(source_root());
     let output = cargo.output()?;
@@ -401,7 +332,7 @@ fn crates_use_only_the_crates_they_may() {
     let packages = metadata["packages"].as_array().unwrap();
     for package in packages {
         let name = package["name"].as_str().unwrap();
-        let allowed = arrows
+        let [allowed, in_tests] = arrows
             .get(name)
             .unwrap_or_else(|| panic!("the crate {name} is new: draw its arrows here"));
         let used = package["dependencies"]
@@ -412,7 +343,7 @@ fn crates_use_only_the_crates_they_may() {
         for (used, is_for_tests) in used {
             let ours = arrows.contains_key(used);
             assert!(
-                !ours || allowed.contains(used) || is_for_tests && TEST_ARROWS.contains(&(name, used)),
+                !ours || allowed.contains(used) || is_for_tests && in_tests.contains(used),
                 "{name} must not use {used}: see ARCHITECTURE.md"
             );
             assert!(
@@ -436,7 +367,7 @@ fn every_file_of_tests_is_a_module() {
         "e2e/tests/tools",
         "e2e/tests/members",
         "e2e/tests/kubernetes",
-        "node-agent/services/kv/tests/service",
+        "node-agent/services/kv/server/tests/service",
         "node-agent/services/kv/client/tests/client",
     ] {
         let folder = source_root().join(group);

@@ -34,7 +34,7 @@ pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) 
         ),
     };
     ensure!(
-        kind.service.state_is_everything(),
+        !kind.service.has_files(),
         "{} has files besides its state, which one backup file does not hold: let the operator take its backups (`backup` \
          in its spec, or a QuorateBackup)",
         group.title()

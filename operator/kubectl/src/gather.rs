@@ -127,7 +127,7 @@ async fn records(client: &Client, service: ServiceKind, seen: &mut Group) {
     let kinds: &[&str] = match service {
         ServiceKind::Tftp => &["BootProfile", "BootDevice"],
         ServiceKind::Kv => &["KvUser"],
-        ServiceKind::Adc => &[],
+        _ => &[],
     };
     for kind in kinds {
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("quorate.dev", "v1alpha1", kind));

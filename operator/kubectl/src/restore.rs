@@ -76,7 +76,7 @@ fn shown(file: &Path) -> String {
 fn accepts((kind, resource): &FoundResource, header: &Header) -> anyhow::Result<()> {
     let title = format!("{}/{}", kind.kind, resource.name_any());
     ensure!(
-        kind.service.state_is_everything(),
+        !kind.service.has_files(),
         "{title} cannot be restored from a file: only {} can",
         restorable()
     );
@@ -94,7 +94,7 @@ fn accepts((kind, resource): &FoundResource, header: &Header) -> anyhow::Result<
 
 /// The kinds that can be restored from a file, as text: `a KvCluster and an AdcHub`.
 fn restorable() -> String {
-    let kinds = KINDS.iter().filter(|kind| kind.service.state_is_everything());
+    let kinds = KINDS.iter().filter(|kind| !kind.service.has_files());
     let names = kinds.map(|kind| {
         let article = if kind.kind.starts_with(['A', 'E', 'I', 'O', 'U']) {
             "an"

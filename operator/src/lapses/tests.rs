@@ -57,6 +57,7 @@ fn guarantees(config: &MemberConfig) -> [BTreeSet<String>; 2] {
             refuses(store.client_crl_file.is_some(), "a revoked certificate");
             refuses(!store.limits.allowed_client_hostnames.is_empty(), "another host");
         }
+        ServiceSettings::Other(_) => {}
         ServiceSettings::Adc(hub) => {
             let rules = &hub.admission;
             refuses(rules.registered_only, "a guest");

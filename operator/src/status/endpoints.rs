@@ -77,6 +77,7 @@ fn schemes(group: &Validated) -> impl Iterator<Item = (&'static str, u16)> {
         ],
         ServiceSettings::Kv(kv) => vec![web(kv.tls.is_some())],
         ServiceSettings::Adc(_) => vec!["adcs"],
+        ServiceSettings::Other(_) => Vec::new(),
     };
     schemes
         .into_iter()

@@ -101,7 +101,7 @@ fn agent(
             }
         }
         ServiceSettings::Kv(kv) => kv.listen.set_port(client_port),
-        ServiceSettings::Adc(_) => {}
+        _ => {}
     }
     let mut config = of_members.clone();
     config.peer = Endpoint {

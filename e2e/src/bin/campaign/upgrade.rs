@@ -87,6 +87,7 @@ fn store(group: &mut Group, service: ServiceKind) -> anyhow::Result<()> {
             group.launch()?;
             store_kv(group)
         }
+        ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
     }
 }
 
@@ -100,5 +101,6 @@ fn write_and_check(group: &Group, service: ServiceKind) -> anyhow::Result<()> {
             check_restored_kv(group)?;
             check_etcd(group)
         }
+        ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
     }
 }

@@ -71,6 +71,7 @@ impl Rack<'_> {
             ServiceKind::Kv => (self.campaign.clients == 0).then(|| json!({"tokensFile": tokens.path()})),
             ServiceKind::Adc => Some(json!({"registeredOnly": true})),
             ServiceKind::Tftp => None,
+            ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
         };
         let is_closed = closing.is_some() || self.campaign.clients > 0;
         let restored = self.archive.restore_items(self.campaign.service, time, closing);

@@ -115,6 +115,7 @@ impl Rack<'_> {
             ServiceKind::Tftp => "idleSecondsMax",
             ServiceKind::Kv => "progressNotifySeconds",
             ServiceKind::Adc => "keepAliveSeconds",
+            ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
         };
         match fault {
             EditedFile => {

@@ -27,6 +27,7 @@ impl Stored<'_> {
             ServiceKind::Tftp => self.store_trash().and_then(|()| self.store_devices()),
             ServiceKind::Kv => self.store_session_and_lease(),
             ServiceKind::Adc => self.store_hub(),
+            ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
         }?;
         self.try_config()?;
         self.write("scoped", &self.run("tokens create keeper --scope backup")?)?;
@@ -58,6 +59,7 @@ impl Stored<'_> {
             ServiceKind::Tftp => self.check_files(mark, is_restored),
             ServiceKind::Kv => self.check_store(mark),
             ServiceKind::Adc => self.check_hub(mark),
+            ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
         }?;
         if self.1 == ServiceKind::Tftp && self.0.disk(1).join(safeguards::MARK).exists() {
             self.check_safeguards(is_restored)?;
@@ -127,6 +129,7 @@ impl Stored<'_> {
             ServiceKind::Tftp => self.put("mark", text),
             ServiceKind::Kv => native("kv/mark")?.put(text).text().map(drop),
             ServiceKind::Adc => self.run(&format!("adc topic {text}")).map(drop),
+            ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
         }
     }
 

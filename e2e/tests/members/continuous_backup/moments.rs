@@ -48,6 +48,7 @@ fn write(group: &Group, name: &str, value: Option<&str>) -> anyhow::Result<()> {
         (ServiceKind::Tftp, None) => format!("files rm {name}"),
         (ServiceKind::Adc, None) => format!("adc account rm {name}"),
         (ServiceKind::Kv, None) => format!("kv delete {name}"),
+        (other, _) => anyhow::bail!("this test cannot write to a group of {other}"),
     };
     run(group, &line).map(drop).or_else(
         |error| match value.is_none() && !list(group)?.contains_key(name) {
@@ -64,6 +65,7 @@ fn list(group: &Group) -> anyhow::Result<BTreeMap<String, Value>> {
         ServiceKind::Tftp => ("files ls --json", "", "path"),
         ServiceKind::Adc => ("adc account ls --json", "", "nick"),
         ServiceKind::Kv => ("kv range name --json", "/items", "key"),
+        ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
     };
     let listed: Value = serde_json::from_str(&run(group, line)?)?;
     ensure!(

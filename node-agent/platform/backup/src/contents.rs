@@ -1,4 +1,4 @@
-//! The content of a TFTP group's files. A backup file only refers to it, by SHA-256.
+//! The content of a group's files. A backup file only refers to it, by SHA-256.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,12 +6,11 @@ use std::str::FromStr;
 use std::{fmt, io};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use operator_api::ServiceKind;
-use replication::Backup;
+use replication::{Backup, FileContent, Replay};
 use sha2::{Digest, Sha256};
 
 use super::chunks::{Chunks, drain};
-use super::services::tftp_contents;
+use super::decoder::{has_files, replay_of};
 use super::storage::file_chunks;
 
 /// The SHA-256 of a file's content. Its 64 lowercase hexadecimal digits are the content's name in an archive.
@@ -45,12 +44,18 @@ pub(super) struct Content {
     pub(super) path: String,
 }
 
-/// The file content that a backup refers to. Only TFTP backups have any.
+/// The file content that a backup refers to.
 pub(super) fn contents(backup: &Backup) -> anyhow::Result<BTreeMap<ContentDigest, Content>> {
-    match backup.header.service == ServiceKind::Tftp.name() {
-        true => tftp_contents(backup),
+    match has_files(&backup.header.service) {
+        true => Ok(replayed_contents(&replay_of(backup)?)),
         false => Ok(BTreeMap::new()),
     }
+}
+
+/// The content that the files of a replayed state refer to.
+pub(super) fn replayed_contents(replay: &Replay) -> BTreeMap<ContentDigest, Content> {
+    let keyed = |FileContent { path, sha256, bytes }| (ContentDigest(sha256), Content { bytes, path });
+    replay.contents().into_iter().map(keyed).collect()
 }
 
 /// Passes a stream through, and ends it with an error unless its SHA-256 is `hash`.

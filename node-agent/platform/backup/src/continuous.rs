@@ -20,7 +20,6 @@ pub(crate) mod recovery;
 pub(crate) mod replay;
 pub(crate) mod segment;
 #[cfg(test)]
-#[cfg(feature = "kv")]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod timeline;
 pub(crate) mod verify;

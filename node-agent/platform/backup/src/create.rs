@@ -182,7 +182,7 @@ impl CreateArgs {
         members: &SourceMembers,
         name: &BackupName,
     ) -> anyhow::Result<(BackupHeader, u64)> {
-        let taken = if members.service.state_is_everything() {
+        let taken = if !members.service.has_files() {
             let put = members.state(async |chunks, verified| {
                 archive.put_backup(name, chunks).await?;
                 verified.get()

@@ -20,13 +20,13 @@ use replication::same_lineage;
 use super::archive::{Archive, CONTENT, KeyId};
 use super::catalog::Catalog;
 use super::chunks::{checked, drain, stream_of};
+use super::contents::replayed_contents;
 use super::contents::{Content, ContentDigest, verify_digest, verify_file};
 use super::continuous::access::{carry_over, differences};
 use super::continuous::recovery::Recovery;
 use super::continuous::replay::Replayed;
 use super::history::History;
 use super::selection::Selection;
-use super::services::{leave_out, replayed_contents};
 use super::{disk, note};
 
 /// What a backup is fetched for.
@@ -81,7 +81,9 @@ async fn run(selection: &Selection, file: &Path, purpose: Purpose) -> anyhow::Re
     };
     expect_no_later_group(selection, history, &state)?;
     for path in &selection.exceptions.skip_files {
-        leave_out(&mut state.replay, path)?;
+        if state.replay.remove_file(path).map_err(anyhow::Error::msg)? {
+            note(format_args!("warning: the file {path} is left out"));
+        }
     }
     let wanted = replayed_contents(&state.replay);
     let beside = content_dir(file, purpose, &wanted)?;

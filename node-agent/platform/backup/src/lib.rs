@@ -2,12 +2,8 @@
 //!
 //! `create.rs` writes to an archive, `fetch.rs` reads from it, and `history.rs` and `succession.rs` make their
 //! decisions. `restore.rs` reads
-//! the file that a group is restored from. `continuous.rs` archives and replays the log. Only `services.rs`, `part.rs`
-//! and `etcd.rs` know a service's state.
-
-// The check is in this crate because it is compiled first, so the message appears before any follow-up errors.
-#[cfg(not(any(feature = "tftp", feature = "kv", feature = "adc")))]
-compile_error!("quorate-agent needs at least one service: build it with `--features tftp`, `kv` or `adc`");
+//! the file that a group is restored from. `continuous.rs` archives and replays the log. `decoder.rs` finds the
+//! service that can read a backup.
 
 mod archive;
 mod bootstrap;
@@ -18,10 +14,9 @@ mod chunks;
 mod contents;
 mod continuous;
 mod create;
+mod decoder;
 mod disk;
 mod encryption;
-#[cfg(feature = "kv")]
-mod etcd;
 mod fetch;
 mod history;
 mod listing;
@@ -32,7 +27,6 @@ mod part;
 mod prune;
 mod restore;
 mod selection;
-mod services;
 mod storage;
 mod succession;
 
@@ -55,17 +49,15 @@ pub use continuous::archiver::Archiver;
 pub use continuous::changes::ChangesArgs;
 pub use continuous::timeline::RecoveryTarget;
 pub use create::CreateArgs;
+pub use decoder::{Decoder, Import, ImportedUsers, replay_of, service_of};
 pub use disk::expect_directory;
 pub use fetch::{Purpose, discard};
 use lock::Lock;
 use members::SourceMembers;
 pub use members::{ContentSource, LocalMember, OpenedContent};
-pub use part::{Expiry, NameFilter, Part};
-pub use restore::{
-    CREDENTIALS_OF_FILE, convert_etcd_snapshot, load, read, service_of, verify_contents_beside,
-};
+pub use part::{NameFilter, Part};
+pub use restore::{CREDENTIALS_OF_FILE, convert_etcd_snapshot, load, read, verify_contents_beside};
 pub use selection::{Exceptions, Selection};
-pub use services::{describe_users, verify_state};
 
 /// Writes a backup of the group to `file`. Returns its header, and its size in bytes.
 ///
@@ -171,7 +163,7 @@ pub fn describe(header: &BackupHeader) -> String {
 
 fn expect_no_files(service: ServiceKind) -> anyhow::Result<()> {
     ensure!(
-        service.state_is_everything(),
+        !service.has_files(),
         "a {service} group has files besides its state, which a single backup file cannot hold: use an --archive"
     );
     Ok(())
@@ -199,4 +191,4 @@ fn note(words: std::fmt::Arguments<'_>) {
 }
 
 /// The member name in the header of a backup that was converted from an etcd snapshot.
-const ETCD_MEMBER: &str = "etcd";
+pub const ETCD_MEMBER: &str = "etcd";

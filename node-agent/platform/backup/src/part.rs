@@ -34,22 +34,7 @@ impl NameFilter {
     }
 }
 
-/// When an archived key was to expire.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Expiry {
-    /// It was permanent.
-    Never,
-    /// By its own TTL, at this time in milliseconds since the Unix epoch.
-    At(u64),
-    /// With a lease.
-    Lease,
-}
-
 /// The selected keys or files of an archived moment.
-#[cfg_attr(
-    not(feature = "tftp"),
-    expect(dead_code, reason = "only files have content to fetch")
-)]
 pub struct Part {
     pub(crate) archive: Archive,
     pub(crate) state: Replayed,
@@ -96,47 +81,23 @@ impl Part {
         sets.collect()
     }
 
-    /// Each key with its value and its expiry, in key order. Fails unless the archive is a key-value store's.
-    #[cfg(feature = "kv")]
-    pub fn keys(&self) -> anyhow::Result<impl Iterator<Item = (&[u8], &[u8], Expiry)>> {
-        let replay = &self.state.replay;
-        let state: &kv_core::KvState = replay
-            .state()
-            .context("the archive belongs to no key-value store")?;
-        let pairs = state.scan(&kv_core::Span::of_prefix(self.names.prefix().as_bytes()));
-        let pairs = pairs.filter(|pair| self.names.matches(&String::from_utf8_lossy(pair.key())));
-        Ok(pairs.map(|pair| {
-            let expiry = match state.ends(&**pair.key()) {
-                _ if state.is_leased(pair.key()) => Expiry::Lease,
-                Some(log_ms) => Expiry::At(log_ms.saturating_add_signed(replay.wall_offset_ms())),
-                None => Expiry::Never,
-            };
-            (&**pair.key(), pair.value().as_ref(), expiry)
-        }))
+    /// The whole state at that moment.
+    pub const fn replay(&self) -> &replication::Replay {
+        &self.state.replay
     }
 
-    /// The path of each file with its SHA-256 in hexadecimal, sorted. Fails unless the archive is a boot server's.
-    #[cfg(feature = "tftp")]
-    pub fn files(&self) -> anyhow::Result<impl Iterator<Item = (&str, String)>> {
-        let state: &tftp_core::state::TftpState = self
-            .state
-            .replay
-            .state()
-            .context("the archive belongs to no boot server")?;
-        let files = state
-            .files()
-            .filter(|(path, _)| self.names.matches(path.as_str()));
-        Ok(files.map(|(path, file)| (path.as_str(), file.content.to_string())))
+    /// Which of its keys or files are selected.
+    pub const fn names(&self) -> &NameFilter {
+        &self.names
     }
 
     /// Downloads and verifies the content with these SHA-256 hashes, each into the file of that name in `dir`.
-    #[cfg(feature = "tftp")]
     pub async fn fetch_files(
         &self,
         hashes: &std::collections::BTreeSet<&str>,
         dir: &Path,
     ) -> anyhow::Result<()> {
-        let mut wanted = crate::services::replayed_contents(&self.state.replay);
+        let mut wanted = crate::contents::replayed_contents(&self.state.replay);
         wanted.retain(|hash, _| hashes.contains(&*hash.to_string()));
         self.state.fetch_contents(&self.archive, wanted, Some(dir)).await
     }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use operator_api::ServiceKind;
 use replication::Backup;
 
 use super::archive::{Archive, KeyId};
@@ -71,7 +70,7 @@ async fn unused(
         }
         if origin
             .as_ref()
-            .is_ok_and(|origin| origin.service != ServiceKind::Tftp.name())
+            .is_ok_and(|origin| !crate::decoder::has_files(&origin.service))
         {
             continue;
         }

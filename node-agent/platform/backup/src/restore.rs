@@ -6,22 +6,12 @@ use std::path::Path;
 
 use anyhow::Context;
 use jiff::Timestamp;
-use operator_api::config::ServiceKind;
-use replication::{Backup, BackupError, BackupHeader, ReadBackup, TakenBackup};
+use replication::{Backup, BackupError, ReadBackup, TakenBackup};
 
 use super::archive::CONTENT;
 use super::contents::{contents, verify_file};
+use super::decoder::{ImportedUsers, importer, service_of};
 use super::note;
-use super::services::read_etcd_snapshot;
-
-/// What happens to the users and roles of an etcd snapshot.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum EtcdUsers {
-    /// They are imported, and authentication stays enabled if it was.
-    Keep,
-    /// Only the keys and leases are imported.
-    Drop,
-}
 
 /// What the administrator is told when a group is restored from a single file.
 pub const CREDENTIALS_OF_FILE: &str = "a single backup file knows no later credentials: tokens, users and passwords that were revoked since are valid again";
@@ -34,27 +24,14 @@ pub fn load(file: &Path) -> anyhow::Result<Backup> {
 /// Reads a backup or an etcd snapshot. `now_ms` (milliseconds since the Unix epoch) becomes the write time of the snapshot's
 /// keys.
 pub fn read(file: &Path, now_ms: u64) -> Result<Backup, BackupError> {
-    read_with(file, now_ms, EtcdUsers::Keep)
-}
-
-/// The service of the group that wrote the backup.
-pub fn service_of(header: &BackupHeader) -> anyhow::Result<ServiceKind> {
-    let known = ServiceKind::ALL
-        .into_iter()
-        .find(|kind| kind.name() == header.service);
-    known.with_context(|| {
-        format!(
-            "the backup is for the service `{}`, which this version of quorate-agent does not know",
-            header.service
-        )
-    })
+    read_with(file, now_ms, ImportedUsers::Keep)
 }
 
 fn read_dropping_users(file: &Path, now_ms: u64) -> Result<Backup, BackupError> {
-    read_with(file, now_ms, EtcdUsers::Drop)
+    read_with(file, now_ms, ImportedUsers::Drop)
 }
 
-fn read_with(file: &Path, now_ms: u64, users: EtcdUsers) -> Result<Backup, BackupError> {
+fn read_with(file: &Path, now_ms: u64, users: ImportedUsers) -> Result<Backup, BackupError> {
     let unreadable = |reason: String| BackupError::Unreadable {
         file: file.display().to_string(),
         reason,
@@ -70,7 +47,9 @@ fn read_with(file: &Path, now_ms: u64, users: EtcdUsers) -> Result<Backup, Backu
     }
     match mark == Backup::MARK {
         true => Backup::read(file),
-        false => read_etcd_snapshot(file, now_ms, users).map_err(|error| unreadable(format!("{error:#}"))),
+        false => importer()
+            .and_then(|(_, import)| import(file, now_ms, users))
+            .map_err(|error| unreadable(format!("{error:#}"))),
     }
 }
 
@@ -83,7 +62,7 @@ fn checked(file: &Path, read: ReadBackup) -> anyhow::Result<Backup> {
 pub fn convert_etcd_snapshot(snapshot: &Path, file: &Path) -> anyhow::Result<()> {
     let Backup { header, state } = checked(snapshot, read_dropping_users)?;
     anyhow::ensure!(
-        service_of(&header)? == ServiceKind::Kv,
+        service_of(&header)? == importer()?.0,
         "--drop-users is for a snapshot of etcd, and this is a backup of a {} group",
         header.service
     );

@@ -49,7 +49,7 @@ pub struct Args {
 
 impl Args {
     async fn service(&self) -> anyhow::Result<ServiceKind> {
-        let service = self.target.service_or(ServiceKind::Kv).await?;
+        let service = self.target.service_or(ServiceKind::USUAL_FOR_BACKUP).await?;
         // A scheduled job would put a restored drill into the original's archive, as its successor.
         if self.target.admin().is_none() && self.target.dir().is_none() {
             member::group::expect_no_local_rival(service)?;
@@ -80,7 +80,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 }
 
 /// A private directory for what is downloaded from an archive.
-pub(crate) fn scratch() -> anyhow::Result<tempfile::TempDir> {
+pub fn scratch() -> anyhow::Result<tempfile::TempDir> {
     tempfile::tempdir()
         .or_else(|error| tempfile::tempdir_in(member::group::POD_VOLUME).map_err(|_| error))
         .context("creating a temporary directory; TMPDIR says where")

@@ -9,11 +9,13 @@ use crate::output;
 
 /// The options for copying archived keys or files into a running group.
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct CopyArgs {
+pub struct CopyArgs {
+    /// The archive and the moment.
     #[command(flatten)]
-    pub(crate) from: BackupSelection,
+    pub from: BackupSelection,
+    /// The keys or files to copy.
     #[command(flatten)]
-    pub(crate) names: NameFilter,
+    pub names: NameFilter,
     /// Only bring back what is missing now, and overwrite nothing.
     #[arg(long)]
     only_missing: bool,
@@ -27,9 +29,12 @@ pub(crate) struct CopyArgs {
 
 /// What happens to a key or file that differs from the archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Action {
+pub enum Action {
+    /// It is stored again.
     Create,
+    /// It gets its archived content.
     Overwrite,
+    /// It is removed, because the archived moment lacks it.
     Delete,
     /// Nothing, for this reason.
     Skip(&'static str),
@@ -47,11 +52,11 @@ impl Action {
 }
 
 /// The actions by name, each with what the service needs to take it.
-pub(crate) type Plan<T> = BTreeMap<String, (Action, T)>;
+pub type Plan<T> = BTreeMap<String, (Action, T)>;
 
 impl CopyArgs {
     /// The action for a name that exists now, and that had other content or none at the archived moment.
-    pub(crate) const fn action(&self, has_existed: bool) -> Action {
+    pub const fn action(&self, has_existed: bool) -> Action {
         match has_existed {
             true if self.only_missing => Action::Skip("changed since"),
             true => Action::Overwrite,
@@ -61,7 +66,7 @@ impl CopyArgs {
     }
 
     /// Prints the plan, and returns the actions to take: none without `--yes`.
-    pub(crate) fn preview<T>(&self, source: &str, mut plan: Plan<T>) -> anyhow::Result<Plan<T>> {
+    pub fn preview<T>(&self, source: &str, mut plan: Plan<T>) -> anyhow::Result<Plan<T>> {
         let mut out = output::stdout();
         writeln!(output::stderr(), "quorate-agent: comparing with the {source}")?;
         for (name, (action, _)) in &plan {
@@ -98,14 +103,14 @@ impl CopyArgs {
 
 /// Counts the outcomes of a plan's actions.
 #[derive(Default)]
-pub(crate) struct Tally {
+pub struct Tally {
     done: usize,
     failed: usize,
 }
 
 impl Tally {
     /// Prints a failure. Fails after so many that the cause is hardly one name's.
-    pub(crate) fn add(&mut self, name: &str, outcome: anyhow::Result<()>) -> anyhow::Result<()> {
+    pub fn add(&mut self, name: &str, outcome: anyhow::Result<()>) -> anyhow::Result<()> {
         match outcome {
             Ok(()) => self.done += 1,
             Err(error) => {
@@ -124,7 +129,8 @@ impl Tally {
         Ok(())
     }
 
-    pub(crate) fn conclude(self) -> anyhow::Result<()> {
+    /// Prints the counts, and fails if any action has failed.
+    pub fn conclude(self) -> anyhow::Result<()> {
         let Self { done, failed } = self;
         anyhow::ensure!(failed == 0, "changes made: {done}; failed: {failed}");
         if done > 0 {

@@ -1,39 +1,24 @@
-//! The commands of `quorate-agent` that are clients of a running group. Each has a module with `Args` and `run`.
+//! The command line of `quorate-agent`, and the commands that work for any service. Each has a module with `Args` and `run`.
 //!
-//! [`group`] finds the groups on this machine. Requests go to the admin API, except those of `kv`, which uses the store's
-//! client API.
+//! [`main`] adds the services' own commands. [`target`] selects a group, and requests go to its admin API.
 
 pub mod accept_secret;
-#[cfg(feature = "adc")]
-pub mod adc;
 pub mod backup;
-#[cfg(feature = "tftp")]
-pub mod boot;
 mod command;
 pub mod config;
-#[cfg(any(feature = "tftp", feature = "kv"))]
-mod copy_back;
-#[cfg(feature = "tftp")]
-pub mod devices;
-#[cfg(feature = "tftp")]
-pub mod files;
-pub mod group;
-#[cfg(feature = "kv")]
-pub mod kv;
-mod listing;
+pub mod copy_back;
+mod help;
+pub mod listing;
 pub mod local;
 pub mod members;
 pub mod output;
-#[cfg(feature = "tftp")]
-pub mod profiles;
+mod program;
 pub mod progress;
 pub mod recover;
-pub mod services;
-#[cfg(feature = "tftp")]
-mod sheet;
 pub mod status;
 pub mod table;
 pub mod target;
 pub mod tokens;
+mod verbs;
 
-pub use command::Command;
+pub use program::{command_line, main, parse};

@@ -14,7 +14,7 @@ use crate::output;
 
 /// Waits for the leader. Without one, warns and returns a client of the member with the newest copy. Only a command
 /// that changes nothing may use it.
-pub(crate) async fn source(group: &Leader, service: ServiceKind) -> anyhow::Result<Leader> {
+pub async fn source(group: &Leader, service: ServiceKind) -> anyhow::Result<Leader> {
     let Err(error) = group.status().await else {
         return Ok(group.clone());
     };
@@ -28,7 +28,8 @@ pub(crate) async fn source(group: &Leader, service: ServiceKind) -> anyhow::Resu
     Ok(group.stale_at(client.address()))
 }
 
-pub(crate) fn warn_of_stale(member: &MemberStatus) -> std::io::Result<()> {
+/// Says on standard error that a listing is one member's copy.
+pub fn warn_of_stale(member: &MemberStatus) -> std::io::Result<()> {
     writeln!(
         output::stderr(),
         "warning: possibly stale: no leader responds, so this is the copy of {} at log index {}",
@@ -38,7 +39,7 @@ pub(crate) fn warn_of_stale(member: &MemberStatus) -> std::io::Result<()> {
 }
 
 /// One line of JSON. If it is stale, the object, or each object of the list, has `"stale": true`.
-pub(crate) fn json(listed: &impl Serialize, is_stale: bool) -> serde_json::Result<String> {
+pub fn json(listed: &impl Serialize, is_stale: bool) -> serde_json::Result<String> {
     if !is_stale {
         return Ok(serde_json::to_string(listed)? + "\n");
     }
@@ -51,10 +52,7 @@ pub(crate) fn json(listed: &impl Serialize, is_stale: bool) -> serde_json::Resul
 }
 
 /// Requests the status of the known members, and of all further members that they list.
-pub(crate) async fn request_statuses(
-    group: &Leader,
-    service: ServiceKind,
-) -> Vec<(AdminClient, MemberStatus)> {
+pub async fn request_statuses(group: &Leader, service: ServiceKind) -> Vec<(AdminClient, MemberStatus)> {
     let members = all_members(group).await.into_iter();
     members
         .filter_map(|(client, status)| Some((client, status.filter(|status| status.service == service)?)))
@@ -62,7 +60,7 @@ pub(crate) async fn request_statuses(
 }
 
 /// A client of each known member and of each that they list, with its status if it responds.
-pub(crate) async fn all_members(group: &Leader) -> Vec<(AdminClient, Option<MemberStatus>)> {
+pub async fn all_members(group: &Leader) -> Vec<(AdminClient, Option<MemberStatus>)> {
     let ask = |client: AdminClient| async move {
         let status = client.status().await.ok();
         (client, status)

@@ -5,21 +5,17 @@
 //! members' status. It serves no clients itself.
 
 mod agent;
-#[cfg(feature = "tftp")]
-pub mod boot;
-mod command;
-mod directory;
+pub mod directory;
 mod driver;
-mod import;
+mod flags;
 mod layout;
 mod listener;
 mod membership;
 mod options;
 pub mod restore;
-mod screen;
+pub mod screen;
 mod service;
-pub mod services;
-mod signals;
+pub mod signals;
 mod supervisor;
 mod trial;
 
@@ -29,22 +25,22 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use member::group;
+use member::service::agent;
 use operator_api::config::{Durability, ServiceKind, Timing};
 use operator_api::membership::Initialization;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use member::group;
 
 use crate::output;
 use agent::MemberTemplate;
-pub use command::Command;
 use directory::Directory;
 use driver::Driver;
+use flags::ServiceFlags;
 use layout::{Choices, Layout};
 use options::Options;
 use screen::Screen;
 use service::Service;
-use services::LocalArgs;
 use signals::Signals;
 use supervisor::Order;
 
@@ -97,7 +93,7 @@ pub struct Args {
     #[arg(long)]
     json: bool,
     #[command(flatten, next_help_heading = "Options of the services")]
-    of_services: LocalArgs,
+    of_services: ServiceFlags,
 }
 
 /// Runs the groups until Ctrl-C.
@@ -111,7 +107,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     directory.close().and(outcome)
 }
 
-async fn run_in(
+/// Like [`run`], in a directory that the caller has opened.
+pub async fn run_in(
     directory: &Arc<Directory>,
     args: &Args,
     screen: Screen,
@@ -177,7 +174,7 @@ fn prepare(
     if !args.forget_options {
         options = options.or(layout::saved_options(directory, kind)?);
     }
-    let own_args = args.of_services.of(kind);
+    let own_args = flags::local(kind)?;
     let listen = options.listen(kind);
     let client = listener::bind(kind, listen, own_args.port_option(listen))?;
     let mut sockets = vec![client.socket];
@@ -200,7 +197,7 @@ fn prepare(
         "the {kind} group in {} exists already: restore into another --dir",
         directory.path().display()
     );
-    let agent = MemberTemplate {
+    let template = MemberTemplate {
         program: std::env::current_exe().context("finding the path of this binary")?,
         timing: options.timing.unwrap_or_default(),
         durability: options.durability.unwrap_or_default(),
@@ -209,14 +206,17 @@ fn prepare(
             kind,
             client: client.address,
             has_web: sockets.len() > 1,
-            root: own_args.root().map(std::path::absolute).transpose()?,
+            root: own_args
+                .root(&args.of_services.0)
+                .map(std::path::absolute)
+                .transpose()?,
             own: options.own,
             password_key_file: directory.password_key_file(),
         },
         sockets,
         restore_from,
     };
-    Driver::prepare(layout, agent, screen.clone())
+    Driver::prepare(layout, template, screen.clone())
 }
 
 /// The absolute path of `--restore`, if that is a backup of the service `kind`.
@@ -225,7 +225,7 @@ fn restored(kind: ServiceKind, args: &Args) -> anyhow::Result<Option<PathBuf>> {
         return Ok(None);
     };
     let service = backup::service_of(&backup::load(file)?.header)?;
-    crate::services::require(service)?;
+    agent().service(service)?;
     ensure!(
         args.kinds().contains(&service),
         "--restore {}: it is a backup of a {service} group, but that service is not being started",
@@ -237,9 +237,8 @@ fn restored(kind: ServiceKind, args: &Args) -> anyhow::Result<Option<PathBuf>> {
 impl Args {
     /// The services to run, without duplicates, in display order.
     fn kinds(&self) -> Vec<ServiceKind> {
-        let all = ServiceKind::ALL.into_iter();
-        all.filter(|kind| crate::services::is_built(*kind))
-            .filter(|kind| self.services.is_empty() || self.services.contains(kind))
+        let all = agent().services.iter().map(|service| service.kind());
+        all.filter(|kind| self.services.is_empty() || self.services.contains(kind))
             .collect()
     }
 }
@@ -247,11 +246,11 @@ impl Args {
 /// Checks what the parser cannot, before anything is started or written.
 fn validate(args: &Args) -> anyhow::Result<()> {
     for service in &args.services {
-        crate::services::require(*service)?;
+        agent().service(*service)?;
     }
-    for service in ServiceKind::ALL {
-        if let Some(root) = args.of_services.of(service).root() {
-            crate::services::require(service)?;
+    for built in agent().services {
+        if let Some(root) = built.local().root(&args.of_services.0) {
+            let service = built.kind();
             ensure!(
                 root.is_dir(),
                 "--{service}-root {}: there is no such directory",
@@ -291,7 +290,8 @@ fn parse_replicas(text: &str) -> Result<u16, String> {
 }
 
 fn service_parser() -> impl TypedValueParser<Value = ServiceKind> {
-    named(ServiceKind::ALL.map(|service| (service.name(), service)))
+    PossibleValuesParser::new(ServiceKind::known().map(ServiceKind::name))
+        .try_map(|name| name.parse::<ServiceKind>())
 }
 
 fn durability_parser() -> impl TypedValueParser<Value = Durability> {
@@ -330,7 +330,14 @@ mod tests {
         args: Args,
     }
 
+    /// The flags come from the services, so the tests need the real ones.
+    pub(super) fn install_services() {
+        let services: &[&dyn member::service::Service] = &[&tftp::BootServer, &kv::Store, &adc::Hub];
+        member::service::Agent { services, ..agent() }.install();
+    }
+
     fn parse(arguments: &[&str]) -> Result<Args, String> {
+        install_services();
         let all = std::iter::once("local").chain(arguments.iter().copied());
         Cli::try_parse_from(all)
             .map(|cli| cli.args)

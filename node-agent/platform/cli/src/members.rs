@@ -59,7 +59,7 @@ enum Command {
 
 /// Runs the command against the leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let service = args.target.service_or(ServiceKind::Tftp).await?;
+    let service = args.target.service_or(ServiceKind::USUAL_FOR_MEMBERS).await?;
     let leader = args.target.leader(service)?;
     let mut out = output::stdout();
     match args.command {

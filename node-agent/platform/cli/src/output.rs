@@ -17,12 +17,12 @@ pub fn stderr() -> impl Write {
 }
 
 /// Whether a person can read a question and answer it.
-pub(crate) fn is_interactive() -> bool {
+pub fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Asks at the terminal. Only `y` and `yes` agree.
-pub(crate) fn agrees(question: &str) -> io::Result<bool> {
+pub fn agrees(question: &str) -> io::Result<bool> {
     write!(stderr(), "{question} [y/N] ")?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;

@@ -12,14 +12,13 @@ use operator_api::{MemberStatus, ServiceKind};
 
 use crate::listing::request_statuses;
 use crate::output;
-use crate::services;
 use crate::target::Target;
 
 /// The arguments of `quorate-agent recover`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The same as --service.
-    #[arg(value_name = "SERVICE", value_parser = services::parse, conflicts_with = "service")]
+    #[arg(value_name = "SERVICE", conflicts_with = "service")]
     positional_service: Option<ServiceKind>,
     /// The survivor that becomes the new group, by name or node ID; by default the one with the newest log.
     #[arg(long, value_name = "NAME")]

@@ -1,7 +1,7 @@
 //! `quorate-agent status`: prints the status of each member of the selected groups.
 
 mod backups;
-pub(crate) mod selection;
+pub mod selection;
 mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,14 +12,14 @@ use std::process::ExitCode;
 use admin_client::AdminClient;
 use base::printable;
 use futures::future::join_all;
+use member::group::{self, GroupDescription, MemberAddress};
 use operator_api::admin::{ListedCache, Phi, Role};
 use operator_api::verdict::{Finding, GroupHealth, Verdict};
 use operator_api::{MemberStatus, ServiceKind};
 use serde::Serialize;
-use member::group::{self, GroupDescription, MemberAddress};
 
-use crate::{output, table};
 use crate::target::Target;
+use crate::{output, table};
 
 /// The arguments of `quorate-agent status`.
 #[derive(Debug, clap::Args)]
@@ -111,7 +111,11 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         };
         format!("{}\n", serde_json::to_string(&listing)?)
     } else {
-        render(&members) + &builds(&members) + &keyprints(&members) + &verdicts::render(&verdicts) + &notes
+        render(&members)
+            + &builds(&members)
+            + &service_lines(&members)
+            + &verdicts::render(&verdicts)
+            + &notes
     };
     output::stdout().write_all(text.as_bytes())?;
     if is_running {
@@ -327,14 +331,16 @@ fn down(member: &MemberAddress) -> MemberStatus {
 /// The highest phi that the table shows. Phi grows without bound while a member is down.
 const PHI_SHOWN_MAX: f64 = 99.0;
 
-/// Names the fingerprint of a hub's certificate; several if its members differ.
-fn keyprints(members: &[MemberStatus]) -> String {
-    let details = members.iter().filter_map(|member| member.detail.as_ref());
-    let keyprints: BTreeSet<_> = details
-        .filter_map(|detail| detail.service_detail["keyprint"].as_str())
-        .collect();
-    let line = |keyprint: &&str| format!("the hub's keyprint is {}\n", printable(keyprint));
-    keyprints.iter().map(line).collect()
+/// What the services say about their members. Equal lines appear once.
+fn service_lines(members: &[MemberStatus]) -> String {
+    let lines = members.iter().filter_map(|member| {
+        let service = member::service::agent().service(member.service).ok()?;
+        service.status_line(&member.detail.as_ref()?.service_detail)
+    });
+    BTreeSet::from_iter(lines)
+        .iter()
+        .map(|line| format!("{}\n", printable(line)))
+        .collect()
 }
 
 /// The leader's failure-detector value (phi) for this member; `None` if no leader reports one.

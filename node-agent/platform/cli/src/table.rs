@@ -34,8 +34,7 @@ pub fn render<const COLUMNS: usize>(head: [&str; COLUMNS], rows: &[[String; COLU
 
 /// Escapes a value for the last column of a tab-separated row. Tabs and invalid UTF-8 are kept, since scripts read
 /// these rows too.
-#[cfg(feature = "kv")]
-pub(crate) fn last_column(value: &[u8]) -> Vec<u8> {
+pub fn last_column(value: &[u8]) -> Vec<u8> {
     let mut shown = Vec::with_capacity(value.len());
     for chunk in value.utf8_chunks() {
         let parts: Vec<_> = chunk.valid().split('\t').map(printable).collect();

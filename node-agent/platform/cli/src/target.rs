@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use admin_client::leader::Leader;
-use operator_api::ServiceKind;
 use member::group;
+use operator_api::ServiceKind;
 
 /// The command-line options that select a group.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Target {
     /// The group's service, where several run: `tftp`, `kv` or `adc`.
-    #[arg(long, value_name = "SERVICE", value_parser = crate::services::parse, global = true)]
-    pub(crate) service: Option<ServiceKind>,
+    #[arg(long, value_name = "SERVICE", global = true)]
+    pub service: Option<ServiceKind>,
     /// The directory of a local group; by default that of the newest one with this service.
     #[arg(long, value_name = "DIR", global = true)]
     dir: Option<PathBuf>,
@@ -24,14 +24,14 @@ pub struct Target {
     ///
     /// For `kv`: the file with a client's token, which has no default.
     #[arg(long, value_name = "FILE", global = true)]
-    pub(crate) token_file: Option<PathBuf>,
+    pub token_file: Option<PathBuf>,
     /// How long to wait while the group has no leader, such as `30` or `2m`. Default: 10 s; `kv` has only its timeout.
     #[arg(long, value_name = "SECONDS", value_parser = seconds, global = true)]
-    pub(crate) wait: Option<u32>,
+    pub wait: Option<u32>,
 }
 
 /// Parses a number of seconds, or a duration with a unit.
-pub(crate) fn seconds(text: &str) -> Result<u32, &'static str> {
+pub fn seconds(text: &str) -> Result<u32, &'static str> {
     text.parse().or_else(|_| {
         base::parse::duration(text)?
             .as_secs()
@@ -47,14 +47,15 @@ fn variable(name: &str) -> Option<OsString> {
 
 impl Target {
     /// The admin address of a remote group. clap does not read the variable, because it would conflict with `--dir`.
-    pub(crate) fn admin(&self) -> Option<String> {
+    pub fn admin(&self) -> Option<String> {
         let default = variable("QUORATE_ADMIN").filter(|_| self.dir.is_none());
         self.admin
             .clone()
             .or(default.map(|address| address.to_string_lossy().into_owned()))
     }
 
-    pub(crate) fn dir(&self) -> Option<&Path> {
+    /// The directory of a local group, if one is named.
+    pub fn dir(&self) -> Option<&Path> {
         self.dir.as_deref()
     }
 
@@ -71,7 +72,7 @@ impl Target {
     }
 
     /// Like [`Self::service`], for a command whose scripts rely on the default `usual` wherever that service runs.
-    pub(crate) async fn service_or(&self, usual: ServiceKind) -> anyhow::Result<ServiceKind> {
+    pub async fn service_or(&self, usual: ServiceKind) -> anyhow::Result<ServiceKind> {
         if self.admin().is_some() {
             // The member may be starting. The command's own request waits for it, and reports the error.
             return Ok(self.service(None).await.unwrap_or(usual));
@@ -120,7 +121,7 @@ impl Target {
     }
 
     /// Fails if `--service` names another service.
-    pub(crate) fn expect(&self, service: ServiceKind) -> anyhow::Result<()> {
+    pub fn expect(&self, service: ServiceKind) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.service.is_none_or(|named| named == service),
             "this command is for the service {service}: remove --service"

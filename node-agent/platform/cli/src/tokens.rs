@@ -42,7 +42,7 @@ enum Command {
 }
 
 /// Draws a token, stores its digest in the group, and returns it.
-pub(crate) async fn create(group: &Leader, name: String, scope: TokenScope) -> anyhow::Result<String> {
+pub async fn create(group: &Leader, name: String, scope: TokenScope) -> anyhow::Result<String> {
     let secret = hex::encode(rand::random::<[u8; 32]>());
     let token = &AdminToken::new(name, scope, hex::encode(Sha256::digest(&secret)));
     group

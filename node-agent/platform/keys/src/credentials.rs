@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use operator_api::MemberConfig;
-use operator_api::config::ServiceSettings;
 
 use super::cipher::{self, Key};
 use super::keyring::Fingerprint;
@@ -70,10 +69,7 @@ impl CredentialFiles {
         Self {
             data_dir: config.data_dir.clone(),
             token: config.token_file.clone(),
-            password_key: match &config.service {
-                ServiceSettings::Adc(adc) => adc.password_key_file.clone(),
-                _ => None,
-            },
+            password_key: config.service.password_key_file().map(Into::into),
             has_derived_certificates: secret.is_some() && config.peer_tls == Some(derived.peer_tls()),
             secret,
             derived,

@@ -1,22 +1,17 @@
-//! The admin port: health, readiness, metrics, status, and the membership and file APIs for administrators and the
+//! The admin port: health, readiness, metrics, status, and the membership API for administrators and the
 //! operator.
 //!
-//! [`admin_client::endpoints`] declares each route and who may use it. This crate has the handlers that all services
-//! share, and a service's adapter adds its own to [`Handlers`]. A request that only the leader can serve gets status 421
+//! [`admin_client::endpoints`] declares each route and who may use it. This module has the handlers that all services
+//! share, and a service adds its own to [`Handlers`]. A request that only the leader can serve gets status 421
 //! with the leader's admin address.
 
 mod access;
 mod archived;
 mod backup;
-mod body;
+pub mod body;
 mod changes;
 mod config;
-pub mod devices;
-mod file_batch;
-mod file_error;
-mod file_query;
 mod file_view;
-pub mod files;
 mod keys;
 mod membership;
 mod page;
@@ -55,9 +50,10 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::page::Page;
-pub use access::{Reader, out_of_scope, wrong_token};
+pub use access::{Reader, ensure_token, needs_token, out_of_scope, wrong_token};
 pub use archived::Archived;
-use files::FileStore;
+pub use file_view::{FileView, ServiceFiles};
+pub use page::PageParts;
 pub use routes::{Call, Handlers};
 
 /// The operations of the member's Raft node that the admin port uses. It is a trait so that tests need no Raft.
@@ -181,9 +177,11 @@ pub struct Admin {
     /// Why the service is not ready.
     pub lacks: Lacks,
     /// `None` when the service has no files.
-    pub files: Option<Arc<dyn FileStore>>,
-    /// `None` when the service has no files.
-    pub devices: Option<devices::DeviceHistory>,
+    pub files: Option<Arc<dyn ServiceFiles>>,
+    /// The service's plots and events on the status page.
+    pub section: &'static crate::page::Section,
+    /// What else the service adds to that page.
+    pub page_parts: Option<PageParts>,
     /// The handlers of the service's own routes.
     pub handlers: Handlers,
     /// The archived backup from which this member restores its group at bootstrap, if any.
@@ -211,16 +209,14 @@ pub struct Admin {
 pub fn router(mut admin: Admin) -> Router {
     let mut handlers = std::mem::take(&mut admin.handlers);
     let admin = Arc::new(admin);
-    let page = Arc::new(Page::new(admin.service, admin.version, admin.clone()));
+    let page = Arc::new(Page::new(admin.section, admin.version, admin.clone()));
     handlers.add_raw(endpoints::PAGE, move |call, _| root(call, page.clone()));
     handlers.add_raw(endpoints::HEALTHZ, healthz);
     handlers.add_raw(endpoints::READYZ, readyz);
     handlers.add_raw(endpoints::METRICS, metrics);
     handlers.add(endpoints::STATUS, status);
-    handlers.add(endpoints::DEVICES, devices::list);
     handlers.add_raw(endpoints::RELAY, relay::relay);
     membership::register(&mut handlers);
-    files::register(&mut handlers);
     backup::register(&mut handlers);
     recovery::register(&mut handlers);
     config::register(&mut handlers);
@@ -527,9 +523,7 @@ impl ErrorResponse {
     }
 }
 
-#[cfg(test)]
-pub(crate) mod fake;
-#[cfg(test)]
-mod files_command_tests;
+#[cfg(any(test, feature = "testing"))]
+pub mod fake;
 #[cfg(test)]
 mod tests;

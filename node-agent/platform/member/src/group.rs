@@ -10,11 +10,11 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+pub use crate::config::machine::MACHINE_DIR;
+use crate::config::machine::known_hosts;
 use anyhow::{Context, ensure};
 use base::atomic::Fsync;
 use base::small_file;
-pub use crate::config::machine::MACHINE_DIR;
-use crate::config::machine::known_hosts;
 use operator_api::ServiceKind;
 use operator_api::config::POD_USER;
 use rustix::fs::OFlags;
@@ -61,7 +61,7 @@ const DESCRIPTION_FILE: &str = "group.json";
 /// Where the operator mounts the admin token.
 const POD_TOKEN_FILE: &str = "/etc/quorate/token/token";
 /// The only writable directory of a member's pod.
-pub(crate) const POD_VOLUME: &str = "/var/lib/quorate";
+pub const POD_VOLUME: &str = "/var/lib/quorate";
 
 /// Size limit for descriptions, pointer files and tokens. They have a few kilobytes at most.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -85,7 +85,7 @@ impl GroupDescription {
     }
 
     /// Like [`Self::read`], with the members' last known IP addresses if one of their names does not resolve. Blocks.
-    pub(crate) fn resolve(dir: &Path) -> anyhow::Result<Self> {
+    pub fn resolve(dir: &Path) -> anyhow::Result<Self> {
         let (mut description, known) = (Self::read(dir)?, known_hosts::read(dir));
         if known.keys().all(|peer| peer.to_socket_addrs().is_ok()) {
             return Ok(description);
@@ -144,9 +144,8 @@ pub fn resolve_dir(dir: Option<&Path>) -> anyhow::Result<PathBuf> {
 }
 
 fn is_closed(machine: &Path) -> bool {
-    let mut lookups = ServiceKind::ALL
-        .iter()
-        .map(|service| fs::metadata(machine.join(service.name()).join(DESCRIPTION_FILE)));
+    let mut lookups =
+        ServiceKind::known().map(|service| fs::metadata(machine.join(service.name()).join(DESCRIPTION_FILE)));
     lookups.any(|found| found.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied))
 }
 
@@ -178,7 +177,7 @@ pub fn find(dir: Option<&Path>, service: ServiceKind) -> anyhow::Result<(PathBuf
 }
 
 /// Fails if [`find`] would choose a local group although this machine has a member of `service`.
-pub(crate) fn expect_no_local_rival(service: ServiceKind) -> anyhow::Result<()> {
+pub fn expect_no_local_rival(service: ServiceKind) -> anyhow::Result<()> {
     expect_no_rival_in(&pointer_dir(), Path::new(MACHINE_DIR), service)
 }
 

@@ -33,6 +33,7 @@ pub use caches::{Caches, check_in};
 pub use client_port::HEALTH_PART as CLIENT_PORT_HEALTH_PART;
 pub use files::FilesReport;
 pub use origin::{Origin, RestoreRequest};
+pub use probe::{ClientPorts, Port, PortsOf, Protocol};
 
 /// How often a member publishes its report, and fetches the others'.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,6 +53,8 @@ pub struct Observed {
     pub config: LiveConfig,
     /// Why its service is not ready.
     pub lacks: Lacks,
+    /// Its client ports.
+    pub probed: PortsOf,
     /// What gossip knows.
     pub discovery: Discovery,
     /// Whether the member only votes.
@@ -126,9 +129,10 @@ impl Monitor {
 
     fn judge(&self, own: &MemberReport, others: &[MemberReport]) -> Verdict {
         let node = &self.0.observed.node;
-        // A boot server's files are outside the log, so no space is reserved for them.
-        let stores_changes =
-            own.service != Some(ServiceKind::Tftp) && node.takes_commands() && !node.are_writes_stalled();
+        // A service's files are outside the log, so no space is reserved for them.
+        let stores_changes = !own.service.is_some_and(ServiceKind::has_files)
+            && node.takes_commands()
+            && !node.are_writes_stalled();
         let mut verdict = Verdict::judge_storing(own, others, unix_seconds(), stores_changes);
         if !own.leads {
             return verdict;
@@ -267,7 +271,10 @@ impl Monitor {
         });
         let probing = async {
             if !observed.is_witness {
-                self.0.ports.run(&observed.config, &observed.lacks).await;
+                self.0
+                    .ports
+                    .run(&observed.config, &observed.lacks, observed.probed)
+                    .await;
             }
         };
         tokio::join!(
@@ -307,7 +314,7 @@ impl Monitor {
                 member: own,
                 keys: observed.config.keys().report(),
                 files: self.files_report(),
-                http_port: Some(client_port::http_port(&observed.config)),
+                http_port: Some(client_port::http_port(observed)),
                 caches: self.caches().direct(),
                 continuous: self.backups().continuous().borrow().clone(),
                 origin: observed.origin.record(&status),

@@ -4,14 +4,13 @@
 //! JavaScript, it reloads itself. All untrusted text (names, addresses, requested files) is escaped by `Text`.
 
 mod detail;
-mod devices;
 mod events;
 mod history;
 mod log;
 mod measures;
 mod members;
 mod others;
-mod services;
+mod section;
 mod text;
 
 use std::collections::BTreeMap;
@@ -23,21 +22,19 @@ use axum::http::header;
 use axum::response::{Html, IntoResponse, Response};
 use futures::future::BoxFuture;
 use operator_api::admin::MemberStatus;
-use operator_api::admin::boot::BootDevice;
-use operator_api::admin::devices::Devices;
-use operator_api::config::ServiceKind;
 use prometheus::proto::MetricFamily;
 use replication::{NodeId, NodeStatus, RecentEntry};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-pub use devices::{BOOTS_SHOWN, DEVICES_SHOWN};
+pub use detail::write_table;
 use history::{History, Recorded};
+pub use measures::{Measure, Source};
 use members::Group;
 use others::{PeerStatus, PeerStatusCache};
-use services::Service;
-use text::Text;
+pub use section::{Counted, Parts, Section, counted};
+pub use text::{Text, Unit, ago};
 
 /// The member that a page shows.
 pub trait Member: Send + Sync + 'static {
@@ -56,6 +53,7 @@ pub trait Member: Send + Sync + 'static {
 /// The status page's history, and the task that samples it.
 pub struct Page {
     member: Arc<dyn Member>,
+    section: &'static Section,
     version: &'static str,
     history: Arc<History>,
     peers: PeerStatusCache,
@@ -65,12 +63,13 @@ pub struct Page {
 
 impl Page {
     /// Starts sampling the member's status and metrics. Needs a Tokio runtime.
-    pub fn new(kind: ServiceKind, version: &'static str, member: Arc<dyn Member>) -> Self {
-        let history = Arc::new(History::new(service(kind)));
+    pub fn new(section: &'static Section, version: &'static str, member: Arc<dyn Member>) -> Self {
+        let history = Arc::new(History::new(section));
         let mut notes = JoinSet::new();
         notes.spawn(history::follow(member.clone(), history.clone()));
         Self {
             member,
+            section,
             version,
             history,
             peers: PeerStatusCache::default(),
@@ -79,13 +78,8 @@ impl Page {
     }
 
     /// Renders the page, with a Content Security Policy that allows only its own script and style.
-    /// `status` and `devices` hold only what the reader may see. `hides_names` leaves file names out of the log.
-    pub async fn response(
-        &self,
-        status: MemberStatus,
-        devices: Option<(Devices, Vec<BootDevice>)>,
-        hides_names: bool,
-    ) -> Response {
+    /// `status` and `parts` hold only what the reader may see. `hides_names` leaves file names out of the log.
+    pub async fn response(&self, status: MemberStatus, parts: Parts, hides_names: bool) -> Response {
         let members = status.detail.as_ref().map_or(&[][..], |detail| &detail.members);
         let looked = self.peers.look(&*self.member, &status, members).await;
         let nonce = Uuid::new_v4().simple().to_string();
@@ -105,7 +99,8 @@ impl Page {
             responses: &looked.responses,
             log: looked.log.as_deref().map_err(String::as_str),
             history: &self.history.kept(),
-            devices: devices.as_ref(),
+            section: self.section,
+            parts: &parts,
             now: Now::read(),
             hides_names,
             version: self.version,
@@ -120,8 +115,8 @@ struct PageData<'a> {
     responses: &'a BTreeMap<NodeId, PeerStatus>,
     log: Result<&'a [RecentEntry], &'a str>,
     history: &'a Recorded,
-    /// `None` if the service has no devices, or the caller may not see them.
-    devices: Option<&'a (Devices, Vec<BootDevice>)>,
+    section: &'a Section,
+    parts: &'a Parts,
     now: Now,
     version: &'a str,
     /// Whether to hide names in the log, because they may be files that the caller may not read.
@@ -139,7 +134,7 @@ impl PageData<'_> {
 
     fn write(&self, page: &mut String, nonce: &str) -> fmt::Result {
         let Self { status, now, .. } = *self;
-        let (name, service) = (Text(&status.name), service(status.service));
+        let (name, section) = (Text(&status.name), self.section);
         write!(
             page,
             "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
@@ -150,19 +145,20 @@ impl PageData<'_> {
              <header><h1>{name}</h1><span class=\"role {role}\">{role}</span>\
              <span class=\"soft\">{service} · clients at {clients}</span></header>\n",
             role = members::shown_role(status),
-            service = service.name,
+            service = status.service.title(),
             clients = Text(&status.client_address),
         )?;
         if let Some(detail) = &status.detail {
             let group = Group::new(status, detail, self.responses);
             group.write_verdict(page)?;
             group.write(page)?;
-            devices::write_boots(page, self.devices.map_or(&[], |(_, boots)| boots), now)?;
+            // The script matches elements by position, so the wrappers stay when their content comes and goes.
+            write!(page, "<div>{}</div>", self.parts.above_plots)?;
             self.history.write(page, group.other_leader().as_deref(), now)?;
-            let shows_names = !self.hides_names && services::shows_names(&detail.service_detail);
-            let hidden = if shows_names { &[] } else { services::PRIVATE };
-            detail::write(page, service.list, &detail.service_detail, hidden, now)?;
-            devices::write_requests(page, self.devices.map(|(devices, _)| devices), now)?;
+            let shows_names = !self.hides_names && (section.shows_names)(&detail.service_detail);
+            let hidden = if shows_names { &[] } else { section.private };
+            detail::write(page, section.list, &detail.service_detail, hidden, now)?;
+            write!(page, "<div>{}</div>", self.parts.below_details)?;
             self.history.events.write(page, now)?;
             log::write(page, status, detail, self.log, shows_names, now)?;
         }
@@ -185,15 +181,17 @@ impl PageData<'_> {
 
 /// The time at which a page is rendered.
 #[derive(Debug, Clone, Copy)]
-struct Now {
+pub struct Now {
     /// Monotonic time, used for events and samples.
     uptime: Duration,
     /// Milliseconds since the Unix epoch, used for log entries.
-    unix_ms: u64,
+    pub unix_ms: u64,
 }
 
 impl Now {
-    fn read() -> Self {
+    /// Reads both clocks.
+    #[must_use]
+    pub fn read() -> Self {
         let unix = Duration::try_from(clock_gettime(ClockId::Realtime)).unwrap_or_default();
         Self {
             uptime: uptime(),
@@ -222,14 +220,6 @@ impl Tone {
             Self::Plain => "plain",
             Self::Bad => "bad",
         }
-    }
-}
-
-const fn service(kind: ServiceKind) -> &'static Service {
-    match kind {
-        ServiceKind::Tftp => &services::TFTP,
-        ServiceKind::Kv => &services::KV,
-        ServiceKind::Adc => &services::ADC,
     }
 }
 

@@ -8,6 +8,7 @@ mod background;
 mod config_changes;
 mod continuous_backup;
 mod data_dir;
+mod memory;
 mod read_only;
 mod reload;
 mod restart;
@@ -34,20 +35,21 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
 use crate::admin::{Admin, Archived, Phase};
+use crate::config::machine::{self, Cache, Machine};
 use crate::config::{LiveConfig, Part, Setup};
 use crate::kubernetes::Route;
+use crate::page::Section;
+use crate::service::{self, Replaced, Started, agent};
 use crate::telemetry::Metrics;
 use background::{BackgroundTasks, Parts, Start};
 use data_dir::DataDir;
 use restart::restart;
-use crate::config::machine::{self, Cache, Machine};
-use crate::service::{self as services, Replaced, Started};
 
 /// Arguments of `quorate-agent run`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub struct Args {
     /// The service to run: `tftp`, `kv` or `adc`.
-    #[arg(value_name = "SERVICE", value_parser = cli::services::parse, required_unless_present = "config")]
+    #[arg(value_name = "SERVICE", required_unless_present = "config")]
     service: Option<ServiceKind>,
     /// The member's configuration file, in JSON or YAML. Command-line options override it.
     #[arg(long, value_name = "FILE")]
@@ -62,7 +64,7 @@ impl Args {
     /// Reads the member's own configuration. Blocks while it resolves the seeds.
     fn read(&self) -> anyhow::Result<(MemberConfig, Option<Machine>)> {
         let (mut config, machine) = machine::read(self.service, self.config.as_deref(), &self.machine)?;
-        cli::services::require(config.service.kind())?;
+        agent().service(config.service.kind())?;
         self.at_bootstrap.apply_to(&mut config);
         Ok((config, machine))
     }
@@ -101,7 +103,7 @@ impl Args {
             flags: self.machine.group_options(),
             keys: Keys::open(files, part == Part::Witness)?,
             part,
-            check: services::check,
+            check: service::check,
             inherits_sockets: sockets.len() > 0,
             // A custom resource, or the options of `local`, describe the new group.
             restores_config: !own.restore_without_config && own.deployment() == Deployment::Machine,
@@ -110,7 +112,7 @@ impl Args {
 }
 
 /// Runs the member until it is asked to stop, or fails.
-pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (config, machine) = args.read()?;
     addresses::leave_root(&config)?;
     crate::telemetry::start_logging(config.log_format, &config.log_level)?;
@@ -169,11 +171,11 @@ impl Member {
         let setup = args.setup(config, machine.as_ref(), &sockets)?;
         let listener = crate::admin::server::bind(config.admin.listen).await?;
         let kind = config.service.kind();
-        let metrics = Arc::new(Metrics::new(kind, &config.name, env!("BUILD_COMMIT"))?);
+        let metrics = Arc::new(Metrics::new(kind, &config.name, agent().commit)?);
         let (stop_service, stop_admin, route) = (Shutdown::new(), Shutdown::new(), Route::new(config));
         let (read_only, are_sources_agreed) = (watch::Sender::new(false), watch::Sender::new(false));
         let cache = Cache::of(config)?;
-        let started = services::start(services::Member {
+        let started = service::start(service::Member {
             setup: &setup,
             read_only: read_only.subscribe(),
             are_sources_agreed: are_sources_agreed.subscribe(),
@@ -347,11 +349,15 @@ fn admin_of(
     background: &BackgroundTasks,
     (metrics, archived, phase): (Arc<Metrics>, Option<Arc<Archived>>, watch::Receiver<Phase>),
 ) -> Admin {
+    let section = agent()
+        .service(own.service.kind())
+        .map_or(&Section::PLAIN, |service| service.page());
     Admin {
+        section,
         service: own.service.kind(),
         name: own.name.clone(),
-        commit: env!("BUILD_COMMIT"),
-        version: env!("BUILD_VERSION"),
+        commit: agent().commit,
+        version: agent().version,
         client_address: started.client_address.clone(),
         admin_address: own.admin.advertise.clone(),
         is_witness: part == Part::Witness,
@@ -359,7 +365,7 @@ fn admin_of(
         detail: started.detail.clone(),
         lacks: started.lacks.clone(),
         files: started.files.clone(),
-        devices: started.devices.clone(),
+        page_parts: started.page_parts.clone(),
         handlers: started.handlers.clone(),
         archived,
         sent_backup: own.file_to_restore().filter(|_| own.accepts_backup),

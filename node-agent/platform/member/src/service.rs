@@ -1,257 +1,111 @@
-//! Adapters between the agent and its services, one for each cargo feature.
-//!
-//! A service knows nothing of the agent. Its adapter translates the configuration into the service's options, and connects
-//! the service to the admin port.
+//! The one trait behind which the platform sees a service, and the list of the services in this binary.
 
-#[cfg(feature = "adc")]
-mod adc;
-#[cfg(any(feature = "tftp", feature = "kv"))]
-mod cache_metrics;
-#[cfg(feature = "kv")]
-mod kv;
-#[cfg(feature = "tftp")]
-mod tftp;
+pub mod cache_metrics;
+mod commands;
+pub mod local;
+mod start;
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::OnceLock;
 
-use anyhow::anyhow;
-use base::TextInput;
-use futures::future::BoxFuture;
-use listenfd::ListenFd;
-use operator_api::MemberConfig;
-use operator_api::config::{Durability, ServiceKind, Timing};
-use prometheus::Registry;
-use replication::edge::UpstreamLink;
-use replication::{Candidacy, Node, NodeOptions, Replica, ServeError, Service, Shutdown};
-use tokio::sync::{oneshot, watch};
+use anyhow::Context as _;
+use backup::Decoder;
+use futures::future::LocalBoxFuture;
+use operator_api::ServiceKind;
+use replication::Backup;
 
-use tftp::routes::devices::DeviceHistory;
-use tftp::routes::FileStore;
-use crate::admin::{Detail, Handlers};
-use crate::config::machine::Cache;
-use crate::config::{Checked, Effective, LiveConfig, Reconfigure, Setup};
-use crate::health::Lacks;
-use crate::kubernetes::Route;
+pub use crate::config::Checked;
+use crate::config::Effective;
+use crate::page::Section;
+pub use commands::{Commands, Invocation, Job};
+use local::Local;
+pub use start::{Inputs, Member, Started, serve, start_node};
+pub(crate) use start::{Replaced, start};
 
-/// Starts the node and prepares the service that the configuration names.
-pub(crate) async fn start(member: Member<'_>) -> anyhow::Result<Started> {
-    let (candidacy, until) = (member.candidacy, member.until.clone());
-    // The TFTP service opens its port only as the leader, and must run on a witness too, to store the files' content.
-    let is_idle =
-        candidacy == Some(Candidacy::Witness) && member.setup.own.service.kind() != ServiceKind::Tftp;
-    let mut started = prepare(member).await?;
-    if let Some(candidacy) = candidacy {
-        started.node.set_candidacy(candidacy);
+/// A replicated service. The first three methods give it a group with status, configuration, backups and restores.
+pub trait Service: Sync {
+    /// Its name, ports and options.
+    fn kind(&self) -> ServiceKind;
+
+    /// Names its state, by [`Decoder::of`].
+    fn decoder(&self) -> Decoder;
+
+    /// Starts the Raft node with [`start_node`], and prepares the server and the admin routes.
+    fn start<'a>(&self, member: Member<'a>) -> LocalBoxFuture<'a, anyhow::Result<Started>>;
+
+    /// Checks that it could run a configuration: compiles its rules, and parses its files. Blocks.
+    fn check(&self, _inputs: Inputs<'_>) -> anyhow::Result<Checked> {
+        Ok(Checked::default())
     }
-    if is_idle {
-        started.serving = Box::pin(async move {
-            until.requested().await;
-            Ok(())
-        });
-    } else {
-        started.lacks = await_ports(&started);
+
+    /// Decodes a backup as a member would, for `restore --check`. May describe it in a further line.
+    fn verify(&self, backup: &Backup) -> anyhow::Result<Option<String>> {
+        backup::replay_of(backup).map(|_| None)
     }
-    Ok(started)
+
+    /// Its plots and events on the status page.
+    fn page(&self) -> &'static Section {
+        &Section::PLAIN
+    }
+
+    /// A line that `quorate-agent status` prints for a member with this [`Started::detail`].
+    fn status_line(&self, _detail: &serde_json::Value) -> Option<String> {
+        None
+    }
+
+    /// Its own commands of `quorate-agent`.
+    fn commands(&self) -> Option<Commands> {
+        None
+    }
+
+    /// Its flags and defaults under `quorate-agent local`.
+    fn local(&self) -> &'static dyn Local {
+        &local::Plain
+    }
 }
 
-/// Keeps the member unready until its ports are open. Raft can catch up before the service has started, and a client that
-/// is sent to a ready member must not be refused.
-fn await_ports(started: &Started) -> Lacks {
-    let (health, lacks, config) = (
-        started.node.health(),
-        started.lacks.clone(),
-        started.config.clone(),
-    );
-    for port in &started.ports {
-        health.expect_part(port);
+/// What makes up one binary.
+#[derive(Clone, Copy)]
+pub struct Agent {
+    /// The text of `--version`.
+    pub version: &'static str,
+    /// The commit that the binary was built from, or `unknown`.
+    pub commit: &'static str,
+    /// Its services, in display order.
+    pub services: &'static [&'static dyn Service],
+}
+
+/// The parsers of arguments, files and backups all need the list, and none of them has a context to carry it.
+static AGENT: OnceLock<Agent> = OnceLock::new();
+
+impl Agent {
+    /// Makes this process that agent. Call it before anything is parsed. Only the first call counts.
+    pub fn install(self) {
+        let services = AGENT.get_or_init(|| self).services;
+        ServiceKind::introduce(services.iter().map(|service| service.kind()));
+        Decoder::install(services.iter().map(|service| service.decoder()));
     }
-    Arc::new(move || match health.starting_part() {
-        Some(port) => Some(format!("the {port} is not open yet")),
-        None => config.lacks().or_else(&*lacks),
+
+    /// The service of this kind. The error names the cargo feature that the binary lacks.
+    pub fn service(self, kind: ServiceKind) -> anyhow::Result<&'static dyn Service> {
+        let found = self.services.iter().find(|service| service.kind() == kind);
+        found.copied().with_context(|| kind.missing_feature())
+    }
+}
+
+/// The agent that this process is. Before [`Agent::install`], it has no services.
+pub fn agent() -> Agent {
+    AGENT.get().copied().unwrap_or(Agent {
+        version: "unknown",
+        commit: "unknown",
+        services: &[],
     })
 }
 
-async fn prepare(member: Member<'_>) -> anyhow::Result<Started> {
-    match member.setup.own.service.kind() {
-        #[cfg(feature = "tftp")]
-        ServiceKind::Tftp => tftp::start(member).await,
-        #[cfg(feature = "kv")]
-        ServiceKind::Kv => kv::start(member).await,
-        #[cfg(feature = "adc")]
-        ServiceKind::Adc => adc::start(member).await,
-        #[cfg(not(all(feature = "tftp", feature = "kv", feature = "adc")))]
-        other => Err(anyhow!(other.missing_feature())),
-    }
-}
-
-/// The [`crate::config::ServiceCheck`] of the services in this build.
-pub(crate) fn check(effective: &Effective, reads_files: bool) -> anyhow::Result<Checked> {
-    let inputs = Inputs {
+/// The [`ServiceCheck`](crate::config::ServiceCheck) of this binary's services.
+pub fn check(effective: &Effective, reads_files: bool) -> anyhow::Result<Checked> {
+    let service = agent().service(effective.config.service.kind())?;
+    service.check(Inputs {
         effective,
         reads_files,
-    };
-    match effective.config.service.kind() {
-        #[cfg(feature = "tftp")]
-        ServiceKind::Tftp => tftp::check(inputs),
-        #[cfg(feature = "kv")]
-        ServiceKind::Kv => kv::check(inputs).map(|()| Checked::default()),
-        #[cfg(feature = "adc")]
-        ServiceKind::Adc => adc::check(inputs),
-        #[cfg(not(all(feature = "tftp", feature = "kv", feature = "adc")))]
-        other => Err(anyhow!(other.missing_feature())),
-    }
-}
-
-/// A configuration, and access to the files that it names.
-#[derive(Clone, Copy)]
-struct Inputs<'a> {
-    effective: &'a Effective,
-    /// False while a configuration is checked for another machine, whose files are not here.
-    reads_files: bool,
-}
-
-impl<'a> Inputs<'a> {
-    const fn all(effective: &'a Effective) -> Self {
-        Self {
-            effective,
-            reads_files: true,
-        }
-    }
-
-    /// Where to read the file of `option`; `None` if the option is unset, or its file is skipped.
-    fn get(self, option: &str, path: Option<&PathBuf>) -> Option<TextInput> {
-        let input = self.effective.input(option, path?);
-        (self.reads_files || matches!(input, TextInput::Memory { .. })).then_some(input)
-    }
-}
-
-/// What a service is started with.
-pub(crate) struct Member<'a> {
-    /// The member's own configuration, which the group's may override.
-    pub setup: &'a Setup,
-    /// Whether the member serves without a quorum.
-    pub read_only: watch::Receiver<bool>,
-    /// Whether all members are known to have the same file sources.
-    pub are_sources_agreed: watch::Receiver<bool>,
-    /// The member's data directory, owned by this process.
-    pub data_dir: &'a Path,
-    /// Sockets that the parent process passed.
-    pub sockets: ListenFd,
-    /// Where the service registers its metrics.
-    pub registry: &'a Registry,
-    /// Whether the EndpointSlices route clients to this pod; `None` outside a pod.
-    pub route: Option<Route>,
-    /// Asks the service to stop.
-    pub until: Shutdown,
-    /// Whether the member is willing to lead; `None` for the default.
-    pub candidacy: Option<Candidacy>,
-    /// The edge cache settings (upstream group and limits); `None` for a regular member.
-    pub cache: Option<&'a Cache>,
-}
-
-/// A service that is ready to run, and what it contributes to the admin port.
-pub(crate) struct Started {
-    /// The member's Raft node; it runs already.
-    pub node: Node,
-    /// The configuration that the service was started with.
-    pub config: LiveConfig,
-    pub reconfigure: Reconfigure,
-    /// On an edge cache: the link to its group, and whether copying over it fails.
-    pub upstream: Option<(UpstreamLink, crate::health::Stall)>,
-    /// Runs the service while it is polled.
-    pub serving: BoxFuture<'static, Result<(), ServeError>>,
-    /// Where clients reach the leader.
-    pub client_address: String,
-    /// The ports that `serving` opens whether or not the member leads, by their names in the member's health.
-    pub ports: Vec<&'static str>,
-    /// What the service adds to the status.
-    pub detail: Detail,
-    /// Says what is missing before this member counts as ready; returns `None` when nothing is.
-    pub lacks: Lacks,
-    /// `None` when the service has no files.
-    pub files: Option<Arc<dyn FileStore>>,
-    /// `None` when the service has no files.
-    pub devices: Option<DeviceHistory>,
-    /// `None` when the service has no files.
-    pub contents: Option<Arc<dyn backup::ContentSource>>,
-    /// The handlers of the service's own admin routes.
-    pub handlers: Handlers,
-}
-
-/// The error of a start that finds the member's group replaced by disaster recovery. The member has to restart.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct Replaced(String);
-
-/// Starts the Raft node, and determines the member's configuration from its log.
-async fn start_node<S: Service>(setup: &Setup) -> anyhow::Result<(Node, Replica<S::State>, LiveConfig)> {
-    let (config, timing) = (&setup.own, crate::config::timing(&setup.own));
-    // A hub has no edge caches, and `local` starts its own from the same binary.
-    let awaits_caches = config.cache.is_none()
-        && config.service.kind() != ServiceKind::Adc
-        && config.deployment() != operator_api::config::Deployment::Local;
-    let (node, replica) = Node::start_with_caches::<S::State>(node_options(config, timing), awaits_caches)
-        .await
-        .map_err(|error| anyhow!(error).context(format!("starting member {}", config.name)))?;
-    // Check whether disaster recovery has replaced this group before the service runs. Otherwise two old members that
-    // restart together could elect a leader of the obsolete group.
-    if node.end_if_replaced().await {
-        return Err(Replaced(node.failed().await).into());
-    }
-    let live = LiveConfig::start(setup.clone(), &node, timing);
-    Ok((node, replica, live))
-}
-
-/// Runs a service on a dedicated thread, so that the thread that receives a packet also answers it. In a shared
-/// runtime, each packet would wake a second thread.
-fn serve(
-    service: impl Future<Output = Result<(), ServeError>> + Send + 'static,
-) -> BoxFuture<'static, Result<(), ServeError>> {
-    Box::pin(async move {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(|error| ServeError(format!("starting the service's runtime: {error}")))?;
-        let (tell_end, end) = oneshot::channel();
-        std::thread::Builder::new()
-            .name("service".to_owned())
-            .spawn(move || {
-                // Sending fails if the caller has stopped waiting.
-                tell_end.send(runtime.block_on(service)).ok();
-            })
-            .map_err(|error| ServeError(format!("starting the service's thread: {error}")))?;
-        end.await
-            .unwrap_or_else(|_| Err(ServeError("the service's thread panicked".to_owned())))
     })
-}
-
-fn node_options(config: &MemberConfig, timing: Timing) -> NodeOptions {
-    NodeOptions {
-        name: config.name.clone(),
-        data_dir: config.data_dir.clone(),
-        peer_listen: config.peer.listen,
-        peer_advertise: config.peer.advertise.clone(),
-        admin_advertise: config.admin.advertise.clone(),
-        timing: match timing {
-            Timing::Lan => replication::Timing::Lan,
-            Timing::Edge => replication::Timing::Edge,
-        },
-        durability: match config.durability {
-            Durability::Strict => replication::Durability::Strict,
-            Durability::Relaxed => replication::Durability::Relaxed,
-        },
-        tls: config.peer_tls.as_ref().map(|tls| replication::PeerTls {
-            ca_file: tls.ca_file.clone(),
-            cert_file: tls.cert_file.clone(),
-            key_file: tls.key_file.clone(),
-            server_name: tls.server_name.clone(),
-            optional: tls.optional,
-        }),
-        restore: config.file_to_restore().map(|file| replication::RestoreFrom {
-            file,
-            service: config.service.kind().name().to_owned(),
-            read: backup::read,
-        }),
-    }
 }

@@ -48,7 +48,7 @@ pub use contract::lineage::{RESTORED_INDEX_MIN, is_recovered, replaces, same_lin
 pub use contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
 pub use contract::observer::{Observation, Observer};
 pub use contract::options::{PeerTls, Seeds, Timing};
-pub use contract::recoverable::{Credentials, Recoverable, StateChange};
+pub use contract::recoverable::{CarryOver, Credentials, FileContent, Recoverable, StateChange};
 pub use contract::repairs::{Repaired, Repairs};
 pub use contract::rules::{NoRules, RulesInForce};
 pub use contract::shutdown::Shutdown;
@@ -73,6 +73,6 @@ pub use storage::data_dir::has_trace_of_group;
 pub use storage::envelope::{STATE_BYTES_MAX, StateBytes};
 pub use storage::log_hash::{LogHash, LogPoint};
 pub use storage::replacement::SET_ASIDE_DIR;
-pub use storage::replay::{ArchivedChange, ArchivedEntry, Replay};
+pub use storage::replay::{Accounts, ArchivedChange, ArchivedEntry, Replay};
 pub use storage::space::no_space_for_first_start;
 pub use wal::{Durability, is_damage};

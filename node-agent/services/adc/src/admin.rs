@@ -6,15 +6,18 @@ use std::time::Duration;
 use adc_core::message::fold_nick;
 use adc_core::session::bot::read_ban_target;
 use adc_core::state::{BotMessage, BotProfile, Class, Order};
+use admin_client::endpoints::{self, EventsQuery};
 use anyhow::{Context as _, anyhow};
 use base::TextInput;
 use member::admin::{Call, ErrorResponse, Handlers, Outcome, StatusCode, out_of_scope, wrong_token};
-use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubBot, HubBotMessage, HubDone, HubEvent, HubEvents, HubImport, HubImportReport, HubImported, HubLogin, HubMute, HubOrder, HubRename, HubUser};
+use operator_api::admin::hub::{
+    HubAccount, HubAudit, HubBan, HubBot, HubBotMessage, HubDone, HubEvent, HubEvents, HubImport,
+    HubImportReport, HubImported, HubLogin, HubMute, HubOrder, HubRename, HubUser,
+};
 use operator_api::admin::tokens::TokenScope;
 use serde::Deserialize;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
-use admin_client::endpoints::{self, EventsQuery};
 
 use crate::server::{HubAdmin, HubAdminError, Registration};
 
@@ -39,10 +42,10 @@ const WAIT_SECONDS_MAX: u64 = 20;
 
 /// Exposes the hub to the admin API.
 #[derive(Clone)]
-pub(super) struct Adapter(pub(super) watch::Receiver<HubAdmin>);
+pub(crate) struct Adapter(pub(crate) watch::Receiver<HubAdmin>);
 
 impl Adapter {
-    pub(super) fn handlers(&self) -> Handlers {
+    pub(crate) fn handlers(&self) -> Handlers {
         let mut handlers = Handlers::default();
         handlers.add_method(endpoints::HUB_USERS, self, Self::users);
         handlers.add_method(endpoints::HUB_BANS, self, Self::bans);
@@ -380,15 +383,15 @@ struct Listed {
 }
 
 /// The content of the file of registered users.
-pub(super) struct UsersFile {
+pub(crate) struct UsersFile {
     users: Vec<Registration>,
     /// Describes the first nick that has several entries.
-    pub(super) flaw: Option<String>,
+    pub(crate) flaw: Option<String>,
 }
 
 /// Synchronizes the hub's accounts with `file` while this member leads. Never returns. Signals `may_open` once the
 /// accounts exist, because a hub that opened earlier could give an owner's nick to a guest.
-pub(super) async fn follow_users_file(
+pub(crate) async fn follow_users_file(
     hub: watch::Receiver<HubAdmin>,
     config: member::config::LiveConfig,
     mut file: watch::Receiver<Option<TextInput>>,
@@ -466,7 +469,7 @@ async fn register(hub: &HubAdmin, file: UsersFile, is_tried: bool) -> Result<Opt
 ///
 /// # Errors
 /// When anything in the file is invalid. Users missing from it are removed, so a partial read would lose accounts.
-pub(super) fn read_users(file: &TextInput, exact_nicks: bool) -> anyhow::Result<UsersFile> {
+pub(crate) fn read_users(file: &TextInput, exact_nicks: bool) -> anyhow::Result<UsersFile> {
     let bytes = file
         .read(USERS_FILE_BYTES_MAX)
         .with_context(|| format!("usersFile {file}: reading it"))?;

@@ -10,15 +10,32 @@ use adc_core::session::bot::parse_duration;
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError};
 use anyhow::{Context, anyhow};
-use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubLogin, HubMute, HubOrder, HubRename, HubUser};
-use operator_api::config::ServiceKind;
-use serde::Serialize;
 use cli::target::Target;
 use cli::{listing, output, table};
+use member::service::{Invocation, Job};
+use operator_api::admin::hub::{
+    HubAccount, HubAudit, HubBan, HubLogin, HubMute, HubOrder, HubRename, HubUser,
+};
+use operator_api::config::ServiceKind;
+use serde::Serialize;
+
+/// The service's commands of `quorate-agent`.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum TopCommand {
+    /// List a chat hub's users and bans, and moderate it.
+    Adc(Args),
+}
+
+impl Invocation for TopCommand {
+    fn job(self: Box<Self>) -> Job {
+        let Self::Adc(args) = *self;
+        Job::of(run(args))
+    }
+}
 
 /// The arguments of `quorate-agent adc`.
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
     /// Print a listing as JSON.
@@ -159,7 +176,7 @@ fn seconds(text: &str) -> Result<u64, String> {
 }
 
 /// Runs the command against the leader.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let leader = args.target.leader(ServiceKind::Adc)?;
     let text = match args.command {
         Command::Users => list(&leader, AdminClient::hub_users, args.json, render_users).await?,

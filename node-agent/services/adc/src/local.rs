@@ -4,14 +4,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::Context;
-use operator_api::config::{ServiceKind, ServiceSettings};
+use clap::{ArgMatches, Args as _, Command, FromArgMatches as _};
+use member::service::local::{Local, LocalMember, ServiceOptions, make_absolute, read_options};
+use operator_api::config::{Listeners, ServiceKind, ServiceSettings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use member::service::local::{LocalMember, LocalOptions, ServiceOptions, make_absolute, read_options};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub(crate) struct LocalArgs {
+struct LocalArgs {
     /// The TCP port for ADC clients. By default the value saved in --dir, or 1511.
     ///
     /// It is bound on 127.0.0.1, or on the address of `listen` in --adc-options. The members' own ports start 10
@@ -34,15 +35,22 @@ struct SavedOptions {
     adc: Option<Map<String, Value>>,
 }
 
-impl LocalOptions for LocalArgs {
-    fn choose(&self) -> anyhow::Result<ServiceOptions> {
-        let file = self.adc_options.as_deref();
+pub(crate) struct Flags;
+
+impl Local for Flags {
+    fn add_flags(&self, command: Command) -> Command {
+        LocalArgs::augment_args(command)
+    }
+
+    fn choose(&self, flags: &ArgMatches) -> anyhow::Result<ServiceOptions> {
+        let given = LocalArgs::from_arg_matches(flags)?;
+        let file = given.adc_options.as_deref();
         let read = file.map(|file| read_options(file, checked).context("--adc-options"));
         let (listen, adc) = read.transpose()?.unzip();
         let chosen = ServiceOptions {
             // A file without `listen` resets a saved address to loopback.
             ip: listen.map(|listen| listen.map_or(LOOPBACK, |listen| listen.ip())),
-            port: self.adc_port.or(listen.flatten().map(|listen| listen.port())),
+            port: given.adc_port.or(listen.flatten().map(|listen| listen.port())),
             ..ServiceOptions::default()
         };
         chosen.with(&SavedOptions { adc })
@@ -51,17 +59,22 @@ impl LocalOptions for LocalArgs {
     fn port_option(&self, _address: SocketAddr) -> &'static str {
         "--adc-port"
     }
-}
 
-pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceSettings> {
-    let own: SavedOptions = member.chosen()?;
-    member::config::service::configure(ServiceKind::Adc, &member.listeners(), own.adc.unwrap_or_default())
-}
+    fn config(&self, _: ServiceKind, member: &LocalMember<'_>) -> anyhow::Result<ServiceSettings> {
+        let own: SavedOptions = member.chosen()?;
+        member::config::service::configure(ServiceKind::Adc, &member.listeners(), own.adc.unwrap_or_default())
+    }
 
-pub(crate) fn try_it(address: SocketAddr, keyprint: Option<&str>) -> String {
-    match keyprint {
-        Some(keyprint) => format!("connect to adcs://{address}/?kp={keyprint}"),
-        None => format!("connect to adc://{address}"),
+    fn try_it(&self, address: SocketAddr, details: &[&Value]) -> String {
+        // A hub makes its own certificate at about this time, so only a configured one is certain to be known.
+        let mut configured = details
+            .iter()
+            .filter(|detail| detail["hasOwnCertificate"] != true);
+        let keyprint = configured.find_map(|detail| detail.get("keyprint")?.as_str());
+        match keyprint {
+            Some(keyprint) => format!("connect to adcs://{address}/?kp={keyprint}"),
+            None => format!("connect to adc://{address}"),
+        }
     }
 }
 
@@ -77,7 +90,12 @@ fn checked(mut options: Value) -> anyhow::Result<(Option<SocketAddr>, Map<String
         &["/usersFile", "/passwordKeyFile", "/tls/certFile", "/tls/keyFile"],
     )?;
     let options: Map<String, Value> = serde_json::from_value(options)?;
-    member::config::service::hub(options.clone(), listen.unwrap_or(SocketAddr::new(LOOPBACK, 1)))?;
+    let listeners = Listeners {
+        leader: listen.unwrap_or(SocketAddr::new(LOOPBACK, 1)),
+        own: None,
+        password_key_file: "unused".as_ref(),
+    };
+    member::config::service::configure(ServiceKind::Adc, &listeners, options.clone())?;
     Ok((listen, options))
 }
 

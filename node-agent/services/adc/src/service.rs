@@ -1,7 +1,6 @@
 //! Connects the ADC hub to the agent: its options, its user list and moderation commands under `/v1/adc`, and its part
 //! of the status.
 
-mod admin;
 mod passwords;
 mod set;
 
@@ -11,32 +10,34 @@ use std::time::Duration;
 use adc_core::message::are_addresses;
 use adc_core::session::bot::ban_target;
 use adc_core::session::{About, Hybrid, Policy, Rate, Rates, Settings};
-use adc_core::state::{BanTarget, Class, Limits};
+use adc_core::state::{AdcState, BanTarget, Class, Limits};
 use anyhow::{Context, anyhow, ensure};
 use base::TextInput;
 use member::config::Effective;
+use member::service::{Checked, Inputs, Member, Started, serve, start_node};
 use operator_api::Bytes;
 use operator_api::config::{AdcClass, AdcFloodLimits, AdcFrontends, AdcRate, AdcSettings, ServiceSettings};
 use replication::Service as _;
 use tokio::sync::{oneshot, watch};
-use member::service::{Checked, Inputs, Member, Started, serve, start_node};
 
+use crate::admin;
+use crate::server::{Adc, Metrics, Options};
 use crate::server::{BackupKey, HubAdmin, LiveSettings, StatusCounters, Tls};
-use crate::{Adc, Metrics, Options};
+use member::health::{ClientPorts, Port, Protocol};
 
 /// The defaults of `loginHistoryHours` and `chatLinesMax`.
 const LOGIN_HISTORY_HOURS: u16 = 7 * 24;
 const CHAT_LINES_MAX: u16 = 30;
 
 /// Starts the node and prepares the service.
-pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
-    let (node, replica, config) = start_node::<Adc>(member.setup).await?;
+pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
+    let (node, replica, config) = start_node::<AdcState>(member.setup).await?;
     let effective = config.effective();
     let adc = of(&effective)?;
     let vault = passwords::vault(config.keys());
     let (first, users) = live_settings(Inputs::all(&effective))?;
     replica.set_backup_hook(Arc::new(BackupKey::new(vault.clone())));
-    let (socket, client_address) = client_socket(&mut member, adc)?;
+    let (socket, client_address) = member.tcp_socket(adc.listen)?;
     let metrics = Metrics::register(member.registry).context("registering metrics")?;
     let hub = watch::Sender::new(HubAdmin::new(replica.clone(), first.limits, vault.clone()));
     let (settings, users) = (watch::Sender::new(Arc::new(first)), watch::Sender::new(users));
@@ -66,8 +67,6 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let served = serve(Adc::serve(options, replica.clone(), member.until));
     let (member_address, shown) = (adc.member_listen, StatusCounters::new(metrics));
     Ok(Started {
-        node,
-        config,
         handlers: admin::Adapter(hub.subscribe()).handlers(),
         reconfigure: Arc::new(move |effective| {
             let (next, next_users) = live_settings(Inputs::all(effective))?;
@@ -78,9 +77,6 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
             virtual_ips.send_replace(virtual_ips_of(effective));
             Ok(())
         }),
-        upstream: None,
-        serving: Box::pin(serve_when_allowed(served, (is_allowed, stop), follow_users)),
-        client_address: client_address.to_string(),
         ports,
         detail: Arc::new(move || {
             let live = live.borrow().clone();
@@ -89,11 +85,36 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
             detail["hasOwnCertificate"] = (live.tls.is_none() && tls.is_some()).into();
             public_detail(detail, replica.rules().is_err() || live.limits.registered_only)
         }),
-        lacks: Arc::new(|| None),
-        files: None,
-        devices: None,
-        contents: None,
+        probed,
+        ..Started::new(
+            (node, config),
+            client_address,
+            Box::pin(serve_when_allowed(served, (is_allowed, stop), follow_users)),
+        )
     })
+}
+
+const ADC: Protocol = Protocol {
+    name: "ADC",
+    transport: operator_api::config::Protocol::Tcp,
+    request: &["HSUP ADBASE ADTIGR\n"],
+    response: "ISUP ",
+};
+
+fn probed(config: &operator_api::MemberConfig) -> ClientPorts {
+    let ServiceSettings::Adc(adc) = &config.service else {
+        return ClientPorts::default();
+    };
+    ClientPorts {
+        of_leader: vec![Port::new(&ADC, adc.listen, false)],
+        of_every_member: adc.member_listen.map(|address| Port::new(&ADC, address, false)),
+        proxy_networks: adc
+            .limits
+            .proxy_networks
+            .iter()
+            .filter_map(|network| network.parse().ok())
+            .collect(),
+    }
 }
 
 /// Runs the hub once it is allowed to open, or asked to stop. The users file is followed from the start.
@@ -115,20 +136,6 @@ async fn serve_when_allowed<T>(
     }
 }
 
-/// The client socket, if the parent has passed one, and the address at which clients connect.
-fn client_socket(
-    member: &mut Member<'_>,
-    adc: &AdcSettings,
-) -> anyhow::Result<(Option<std::net::TcpListener>, std::net::SocketAddr)> {
-    let socket = member
-        .sockets
-        .take_tcp_listener(0)
-        .context("taking the client socket passed by the parent")?;
-    let passed = socket.as_ref().map(std::net::TcpListener::local_addr).transpose();
-    let passed = passed.context("reading the address of the passed socket")?;
-    Ok((socket, passed.unwrap_or(adc.listen)))
-}
-
 fn virtual_ips_of(effective: &Effective) -> Vec<std::net::IpAddr> {
     // Invalid addresses are refused before a configuration takes effect.
     let addresses = member::config::virtual_ips(&effective.config).ok().flatten();
@@ -136,7 +143,7 @@ fn virtual_ips_of(effective: &Effective) -> Vec<std::net::IpAddr> {
     networks.map(net::address::IpNet::addr).collect()
 }
 
-pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
+pub(crate) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
     let adc = of(inputs.effective)?;
     policy_of(adc)?;
     let file = live_settings(inputs)?.1;

@@ -16,21 +16,39 @@ use admin_client::AdminClient;
 use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
 use base::printable;
-use kv_client::{CallOptions, Client, KvResponse, Options};
-use operator_api::MemberStatus;
-use operator_api::admin::Role;
-use operator_api::config::ServiceKind;
 use cli::output;
 use cli::status::selection::statuses;
 use cli::table::last_column;
 use cli::target::Target;
+use kv_client::{CallOptions, Client, KvResponse, Options};
+use member::service::{Invocation, Job};
+use operator_api::MemberStatus;
+use operator_api::admin::Role;
+use operator_api::config::ServiceKind;
 
 use command::{Command, Hold, HoldArgs, Lease};
 use locks::AcquireOptions;
 
+/// The service's commands of `quorate-agent`.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum TopCommand {
+    /// Read and change the key-value store.
+    ///
+    /// Exit status: 0 done, found or queued; 1 nothing changed or not found; 2 usage error; 3 timed out, and the
+    /// request never takes effect; 4 outcome not known yet; 5 refused, or no member reached.
+    Kv(Args),
+}
+
+impl Invocation for TopCommand {
+    fn job(self: Box<Self>) -> Job {
+        let Self::Kv(args) = *self;
+        Job::with_code(run(args))
+    }
+}
+
 /// The arguments of `quorate-agent kv`.
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
     /// The client URL of a member, instead of a local group. May be repeated.
@@ -89,7 +107,7 @@ const EXIT_UNKNOWN: u8 = 4;
 const EXIT_FAILED: u8 = 5;
 
 /// Runs the command. Errors are printed, and become an exit status.
-pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     match execute(args).await {
         Ok(code) => Ok(code),
         Err(error) => {

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::Context as _;
+use backup::{ETCD_MEMBER, ImportedUsers};
 use etcd_api::snapshot::{Error, KeyValue, Snapshot, Users};
 use kv_core::auth::{Access, Auth, PasswordHash, Permission, User};
 use kv_core::etcd::{End, Pair, Record, Span};
@@ -11,12 +12,10 @@ use kv_core::{Key, KvState, Value};
 use operator_api::config::KV_STORAGE_BYTES_MAX;
 use replication::{Backup, BackupHeader, ConfigVersion, State as _, StateBytes};
 use uuid::Uuid;
-use backup::ETCD_MEMBER;
-use backup::restore::EtcdUsers;
 
 /// Reads a file from `etcdctl snapshot save`, or the database of a stopped etcd member. The backup's index is etcd's
 /// revision.
-pub(super) fn read(file: &Path, now_ms: u64, users: EtcdUsers) -> anyhow::Result<Backup> {
+pub(crate) fn read(file: &Path, now_ms: u64, users: ImportedUsers) -> anyhow::Result<Backup> {
     let snapshot = match Snapshot::read(File::open(file)?) {
         Err(Error::NotBolt) => anyhow::bail!(
             "the file is neither a backup that `quorate-agent backup` wrote, nor a snapshot of etcd, as \
@@ -25,8 +24,8 @@ pub(super) fn read(file: &Path, now_ms: u64, users: EtcdUsers) -> anyhow::Result
         snapshot => snapshot?,
     };
     let (auth, label) = match users {
-        EtcdUsers::Keep => (auth(&snapshot.users)?, snapshot.label),
-        EtcdUsers::Drop => (Auth::default(), None),
+        ImportedUsers::Keep => (auth(&snapshot.users)?, snapshot.label),
+        ImportedUsers::Drop => (Auth::default(), None),
     };
     let leases = snapshot.leases.iter().map(|lease| {
         let ttl_ms = u64::try_from(lease.ttl.as_millis()).unwrap_or(u64::MAX);

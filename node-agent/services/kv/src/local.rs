@@ -4,15 +4,17 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, ensure};
+use clap::{ArgMatches, Args as _, Command, FromArgMatches as _};
 use member::config::service::with_options;
+use member::service::local::{Local, LocalMember, ServiceOptions, make_absolute, read_options};
+use operator_api::ServiceKind;
 use operator_api::config::{KvSettings, ServiceSettings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use member::service::local::{LocalMember, LocalOptions, ServiceOptions, make_absolute, read_options};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub(crate) struct LocalArgs {
+struct LocalArgs {
     /// The TCP port for key-value clients, on 127.0.0.1. By default the value saved in --dir, or 2390.
     ///
     /// The members' own ports follow it: 2391, 2392, 2393.
@@ -33,12 +35,19 @@ struct SavedOptions {
     kv: Option<Map<String, Value>>,
 }
 
-impl LocalOptions for LocalArgs {
-    fn choose(&self) -> anyhow::Result<ServiceOptions> {
-        let file = self.kv_options.as_deref();
+pub(crate) struct Flags;
+
+impl Local for Flags {
+    fn add_flags(&self, command: Command) -> Command {
+        LocalArgs::augment_args(command)
+    }
+
+    fn choose(&self, flags: &ArgMatches) -> anyhow::Result<ServiceOptions> {
+        let given = LocalArgs::from_arg_matches(flags)?;
+        let file = given.kv_options.as_deref();
         let options = file.map(|file| read_options(file, checked).context("--kv-options"));
         let chosen = ServiceOptions {
-            port: self.kv_port,
+            port: given.kv_port,
             ..ServiceOptions::default()
         };
         chosen.with(&SavedOptions {
@@ -49,24 +58,28 @@ impl LocalOptions for LocalArgs {
     fn port_option(&self, _address: SocketAddr) -> &'static str {
         "--kv-port"
     }
-}
 
-pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceSettings> {
-    let own = member.own.unwrap_or(member.leader);
-    let saved: SavedOptions = member.chosen()?;
-    let mut config = with_options(
-        &ServiceSettings::Kv(KvSettings::at(member.leader, own)),
-        saved.kv.unwrap_or_default(),
-    )?;
-    // The members share one machine, so the option names the first of consecutive ports.
-    if let ServiceSettings::Kv(kv) = &mut config
-        && let Some(address) = &mut kv.metrics_listen
-    {
-        let step = own.port().saturating_sub(member.leader.port()).saturating_sub(1);
-        let port = address.port().checked_add(step);
-        address.set_port(port.context("the port of metricsListen is too high for all members")?);
+    fn config(&self, _: ServiceKind, member: &LocalMember<'_>) -> anyhow::Result<ServiceSettings> {
+        let own = member.own.unwrap_or(member.leader);
+        let saved: SavedOptions = member.chosen()?;
+        let mut config = with_options(
+            &ServiceSettings::Kv(KvSettings::at(member.leader, own)),
+            saved.kv.unwrap_or_default(),
+        )?;
+        // The members share one machine, so the option names the first of consecutive ports.
+        if let ServiceSettings::Kv(kv) = &mut config
+            && let Some(address) = &mut kv.metrics_listen
+        {
+            let step = own.port().saturating_sub(member.leader.port()).saturating_sub(1);
+            let port = address.port().checked_add(step);
+            address.set_port(port.context("the port of metricsListen is too high for all members")?);
+        }
+        Ok(config)
     }
-    Ok(config)
+
+    fn try_it(&self, address: SocketAddr, _: &[&Value]) -> String {
+        format!("curl http://{address}/v1/kv/NAME")
+    }
 }
 
 /// Validates a file's options, and makes their paths absolute.
@@ -93,8 +106,4 @@ fn checked(mut options: Value) -> anyhow::Result<Map<String, Value>> {
     )?;
     config.validate().map_err(|reason| anyhow!(reason))?;
     Ok(options)
-}
-
-pub(crate) fn try_it(address: SocketAddr, _keyprint: Option<&str>) -> String {
-    format!("curl http://{address}/v1/kv/NAME")
 }

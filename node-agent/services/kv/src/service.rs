@@ -12,12 +12,13 @@ use kv_core::Policy;
 use kv_server::server::{LiveSettings, StatusHandle, load_tokens};
 use kv_server::{AccessFiles, Kv, Metrics, Options};
 use member::config::{Effective, LiveConfig};
+use member::health::{ClientPorts, Port, Protocol};
+use member::service::{Inputs, Member, Started, serve, start_node};
 use operator_api::Bytes;
 use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvSettings, ServiceSettings};
 use replication::Service as _;
 use tokio::sync::watch;
 use tracing::warn;
-use member::service::{Inputs, Member, Started, serve, start_node};
 
 use gauges::Gauges;
 
@@ -26,18 +27,11 @@ const TOKENS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const TLS_FILES: &str = "client TLS files";
 
 /// Starts the node and prepares the service.
-pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
-    let (node, replica, config) = start_node::<Kv>(member.setup).await?;
+pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
+    let (node, replica, config) = start_node::<kv_core::KvState>(member.setup).await?;
     let effective = config.effective();
     let (kv, registry) = (of(&effective)?, member.registry);
-    let socket = member
-        .sockets
-        .take_tcp_listener(0)
-        .context("taking the client socket passed by the parent")?;
-    let passed = socket.as_ref().map(std::net::TcpListener::local_addr).transpose();
-    let client_address = passed
-        .context("reading the address of the passed socket")?
-        .unwrap_or(kv.listen);
+    let (socket, client_address) = member.tcp_socket(kv.listen)?;
     let cache = match member.cache {
         Some(terms) => Some(cache::follow(terms, &node, &effective.config).await?),
         None => None,
@@ -63,37 +57,49 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let (state, member_address, limits) = (replica.clone(), kv.member_listen, live);
     let served = serve(Kv::serve(options, replica.clone(), member.until));
     let (running, checked) = (shown.clone(), check_access_files(config.clone(), shown.clone()));
+    let serving = Box::pin(async {
+        tokio::select! {
+            ended = served => ended,
+            never = checked => match never {},
+        }
+    });
     let started = Started {
-        node,
-        config,
         reconfigure: Arc::new(move |effective| {
             let live = live_settings(Inputs::all(effective))?;
             updates.send_replace(live.clone());
             running.enforce_tokens(&live);
             Ok(())
         }),
-        upstream: None,
-        serving: Box::pin(async {
-            tokio::select! {
-                ended = served => ended,
-                never = checked => match never {},
-            }
-        }),
-        client_address: client_address.to_string(),
         ports: vec![kv_server::server::MEMBER_PORT],
         detail: Arc::new(move || {
             let quota_bytes = limits.borrow().quota_bytes;
             kv_server::server::detail(&state, member_address, quota_bytes, &shown)
         }),
-        lacks: Arc::new(|| None),
-        files: None,
-        devices: None,
-        contents: None,
-        handlers: member::admin::Handlers::default(),
+        probed,
+        ..Started::new((node, config), client_address, serving)
     };
     match cache {
         Some(cache) => cache::shown(cache, replica, started, registry),
         None => Ok(started),
+    }
+}
+
+/// The request is a linearizable read.
+const STORE: Protocol = Protocol {
+    name: "key-value",
+    transport: operator_api::config::Protocol::Tcp,
+    request: &["GET /readyz?exclude=group HTTP/1.1\r\nHost: probe\r\nConnection: close\r\n\r\n"],
+    response: "HTTP/1.1 200",
+};
+
+fn probed(config: &operator_api::MemberConfig) -> ClientPorts {
+    let ServiceSettings::Kv(kv) = &config.service else {
+        return ClientPorts::default();
+    };
+    ClientPorts {
+        of_leader: vec![Port::new(&STORE, kv.listen, kv.tls.is_some())],
+        of_every_member: Some(Port::new(&STORE, kv.member_listen, kv.tls.is_some())),
+        ..ClientPorts::default()
     }
 }
 
@@ -115,7 +121,7 @@ async fn check_access_files(config: LiveConfig, shown: StatusHandle) -> Infallib
     }
 }
 
-pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<()> {
+pub(crate) fn check(inputs: Inputs<'_>) -> anyhow::Result<()> {
     live_settings(inputs).map(drop)
 }
 

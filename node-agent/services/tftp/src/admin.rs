@@ -8,13 +8,14 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use member::admin::{Handlers, FileView};
-use operator_api::admin::boot::BootDevice;
+use member::admin::{FileView, Handlers, Outcome, ServiceFiles};
 use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use replication::{ProposeError, Replica};
 use tftp_core::path::FilePath;
 use tftp_core::state::{ContentHash, FileVersion, ParseHashError, TftpState};
-use tftp_server::files::{DeclineKind, ExpectedContent, Files, GetError, PutError, RemoveError, StagedChange};
+use tftp_server::files::{
+    DeclineKind, ExpectedContent, Files, GetError, PutError, RemoveError, StagedChange,
+};
 use tftp_server::requests::{Controls, Metrics};
 use tftp_server::rules::Preview;
 use tftp_server::rules::names::Resolution;
@@ -31,7 +32,7 @@ const RENDERED_BYTES_MAX: usize = 256 << 10;
 
 /// Exposes the group's files to the admin API.
 #[derive(Clone)]
-pub(super) struct Adapter {
+pub(crate) struct Adapter {
     files: Files,
     replica: Replica<TftpState>,
     controls: Controls,
@@ -43,7 +44,7 @@ pub(super) struct Adapter {
 }
 
 impl Adapter {
-    pub(super) fn new(
+    pub(crate) fn new(
         files: Files,
         replica: Replica<TftpState>,
         (controls, metrics): (Controls, Metrics),
@@ -61,9 +62,10 @@ impl Adapter {
         }
     }
 
-    /// The handlers of the routes for network boot, the trash and the sources.
-    pub(super) fn handlers(&self) -> Handlers {
+    /// The handlers of the routes for files, network boot, the trash and the sources.
+    pub(crate) fn handlers(&self) -> Handlers {
         let mut handlers = Handlers::default();
+        crate::routes::register(&mut handlers, &(std::sync::Arc::new(self.clone()) as _));
         self.register_boot(&mut handlers);
         self.register_trash(&mut handlers);
         handlers
@@ -139,11 +141,7 @@ fn put_error(error: PutError) -> FileError {
     }
 }
 
-impl FileStore for Adapter {
-    fn boots(&self, limit: usize) -> BoxFuture<'_, Result<Vec<BootDevice>, FileError>> {
-        Box::pin(self.overview(limit))
-    }
-
+impl ServiceFiles for Adapter {
     fn missing(&self) -> Vec<String> {
         let (missing, files) = (self.files.missing(), self.files.list());
         let files = files
@@ -152,6 +150,24 @@ impl FileStore for Adapter {
         files.map(|(path, _)| path.as_str().to_owned()).collect()
     }
 
+    fn view(&self, client: IpAddr) -> BoxFuture<'_, Outcome<FileView>> {
+        Box::pin(async move {
+            let rules = self.replica.await_rules().await;
+            rules.map_err(|why| FileError::Unavailable(why.to_string()))?;
+            let (naming, replica) = (self.controls.settings().naming.clone(), self.replica.clone());
+            if !naming.has_access_rules() {
+                return Ok(FileView::All);
+            }
+            Ok(FileView::Only(Box::new(move |path| {
+                // No file can have an invalid name, so there is nothing to hide.
+                let path = FilePath::try_new(path).ok();
+                path.is_none_or(|path| replica.local(|state| naming.is_public(state, &path, client)))
+            })))
+        })
+    }
+}
+
+impl FileStore for Adapter {
     fn explain(&self, asked: NameQuery, renders: bool) -> BoxFuture<'_, NamePreview> {
         Box::pin(async move {
             let naming = self.controls.settings().naming.clone();
@@ -198,22 +214,6 @@ impl FileStore for Adapter {
                 explained: NameExplained { steps, file },
                 rendered,
             }
-        })
-    }
-
-    fn view(&self, client: IpAddr) -> BoxFuture<'_, Result<FileView, FileError>> {
-        Box::pin(async move {
-            let rules = self.replica.await_rules().await;
-            rules.map_err(|why| FileError::Unavailable(why.to_string()))?;
-            let (naming, replica) = (self.controls.settings().naming.clone(), self.replica.clone());
-            if !naming.has_access_rules() {
-                return Ok(FileView::All);
-            }
-            Ok(FileView::Only(Box::new(move |path| {
-                // No file can have an invalid name, so there is nothing to hide.
-                let path = FilePath::try_new(path).ok();
-                path.is_none_or(|path| replica.local(|state| naming.is_public(state, &path, client)))
-            })))
         })
     }
 

@@ -1,19 +1,23 @@
 //! The TFTP service's options in `quorate-agent local`, and its member configuration.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use admin_client::leader::Leader;
 use anyhow::{Context, anyhow, bail};
+use clap::{ArgMatches, Args as _, Command, FromArgMatches as _};
+use futures::future::BoxFuture;
 use member::config::service::with_options;
+use member::service::local::{Local, LocalMember, ServiceOptions, make_absolute, read_options};
 use operator_api::Bytes;
+use operator_api::ServiceKind;
 use operator_api::config::{FileSource, HttpSettings, LOCAL_ROOT, ServiceSettings, TftpSettings, UploadRule};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use member::service::local::{LocalMember, LocalOptions, ServiceOptions, make_absolute, read_options};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub(crate) struct LocalArgs {
+struct LocalArgs {
     /// A directory to serve over TFTP. It is watched for changes.
     #[arg(long, value_name = "DIR")]
     tftp_root: Option<PathBuf>,
@@ -53,21 +57,28 @@ struct SavedOptions {
     tftp: Option<Map<String, Value>>,
 }
 
-impl LocalOptions for LocalArgs {
-    fn choose(&self) -> anyhow::Result<ServiceOptions> {
+pub(crate) struct Flags;
+
+impl Local for Flags {
+    fn add_flags(&self, command: Command) -> Command {
+        LocalArgs::augment_args(command)
+    }
+
+    fn choose(&self, flags: &ArgMatches) -> anyhow::Result<ServiceOptions> {
+        let given = LocalArgs::from_arg_matches(flags)?;
         // `--tftp-port` alone means a port on 127.0.0.1.
-        let loopback = self.tftp_port.map(|_| IpAddr::V4(Ipv4Addr::LOCALHOST));
+        let loopback = given.tftp_port.map(|_| IpAddr::V4(Ipv4Addr::LOCALHOST));
         let chosen = ServiceOptions {
-            ip: self.tftp_listen.map(|listen| listen.ip()).or(loopback),
-            port: self.tftp_listen.map(|listen| listen.port()).or(self.tftp_port),
+            ip: given.tftp_listen.map(|listen| listen.ip()).or(loopback),
+            port: given.tftp_listen.map(|listen| listen.port()).or(given.tftp_port),
             ..ServiceOptions::default()
         };
-        let file = self.tftp_options.as_deref();
+        let file = given.tftp_options.as_deref();
         let options = file.map(|file| read_options(file, checked).context("--tftp-options"));
         chosen.with(&SavedOptions {
             tftp: options.transpose()?,
-            uploads: (!self.tftp_uploads.is_empty()).then(|| self.tftp_uploads.clone()),
-            block_size_max: self.tftp_block_size_max,
+            uploads: (!given.tftp_uploads.is_empty()).then(|| given.tftp_uploads.clone()),
+            block_size_max: given.tftp_block_size_max,
         })
     }
 
@@ -79,43 +90,57 @@ impl LocalOptions for LocalArgs {
         }
     }
 
-    fn root(&self) -> Option<&Path> {
-        self.tftp_root.as_deref()
+    fn root(&self, flags: &ArgMatches) -> Option<PathBuf> {
+        LocalArgs::from_arg_matches(flags).ok()?.tftp_root
     }
-}
 
-pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceSettings> {
-    let own: SavedOptions = member.chosen()?;
-    let usual = ServiceSettings::Tftp(TftpSettings::at(member.leader));
-    let ServiceSettings::Tftp(mut config) = with_options(&usual, own.tftp.unwrap_or_default())? else {
-        bail!("the `tftp` options describe a service other than TFTP");
-    };
-    if let Some(block_size_max) = own.block_size_max {
-        config.limits.block_size_max = block_size_max;
-    }
-    if let Some(listen) = member.web {
-        let http = config.http.get_or_insert_with(|| {
-            let mut http = HttpSettings::at(listen);
-            http.limits.list_directories = true;
-            http
-        });
-        http.listen = listen;
-    }
-    config
-        .sources
-        .extend(member.root.map(|root| FileSource::Directory {
-            name: LOCAL_ROOT.to_owned(),
-            directory: root.to_owned(),
-            prefix: String::new(),
-            member: None,
+    fn config(&self, _: ServiceKind, member: &LocalMember<'_>) -> anyhow::Result<ServiceSettings> {
+        let own: SavedOptions = member.chosen()?;
+        let usual = ServiceSettings::Tftp(TftpSettings::at(member.leader));
+        let ServiceSettings::Tftp(mut config) = with_options(&usual, own.tftp.unwrap_or_default())? else {
+            bail!("the `tftp` options describe a service other than TFTP");
+        };
+        if let Some(block_size_max) = own.block_size_max {
+            config.limits.block_size_max = block_size_max;
+        }
+        if let Some(listen) = member.web {
+            let http = config.http.get_or_insert_with(|| {
+                let mut http = HttpSettings::at(listen);
+                http.limits.list_directories = true;
+                http
+            });
+            http.listen = listen;
+        }
+        config
+            .sources
+            .extend(member.root.map(|root| FileSource::Directory {
+                name: LOCAL_ROOT.to_owned(),
+                directory: root.to_owned(),
+                prefix: String::new(),
+                member: None,
+            }));
+        let uploads = own.uploads.unwrap_or_default().into_iter();
+        config.uploads.extend(uploads.map(|prefix| UploadRule {
+            prefix,
+            overwrite: true,
+            ..UploadRule::default()
         }));
-    let uploads = own.uploads.unwrap_or_default().into_iter();
-    config.uploads.extend(uploads.map(|prefix| UploadRule {
-        prefix,
-        overwrite: true,
-        ..UploadRule::default()
-    }));
-    Ok(ServiceSettings::Tftp(config))
+        Ok(ServiceSettings::Tftp(config))
+    }
+
+    fn try_it(&self, address: SocketAddr, _: &[&Value]) -> String {
+        format!("curl tftp://{address}/NAME")
+    }
+
+    /// The members also have the directory as a sync source in their configuration, so they watch it from then on. The
+    /// import changes only files that came from the directory. So a restart does not undo a manual upload, but does remove
+    /// files that were deleted from the directory.
+    fn import(&self, leader: Leader, root: PathBuf) -> BoxFuture<'static, anyhow::Result<String>> {
+        Box::pin(async move {
+            let imported = crate::commands::files::import::import(&leader, &root, Some(LOCAL_ROOT)).await?;
+            Ok(imported.summary(&root))
+        })
+    }
 }
 
 /// Validates a file's options, and makes their paths absolute.
@@ -137,10 +162,6 @@ fn checked(mut options: Value) -> anyhow::Result<Map<String, Value>> {
     )?;
     config.validate_runnable().map_err(|reason| anyhow!(reason))?;
     Ok(options)
-}
-
-pub(crate) fn try_it(address: SocketAddr, _keyprint: Option<&str>) -> String {
-    format!("curl tftp://{address}/NAME")
 }
 
 /// Parses a block size (RFC 2348): `1428`, `8Ki`.

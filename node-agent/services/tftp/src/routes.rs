@@ -1,43 +1,43 @@
-//! `/v1/files`: streams a service's files in and out. This module knows them only as a [`FileStore`]; `services.rs`
-//! decides which service has one.
+//! `/v1/files`: streams the group's files in and out. This module knows them only as a [`FileStore`], so its tests need
+//! no Raft.
 //!
 //! Without the token, a caller sees only the files that the service would serve to the caller's IP address.
 
+mod batch;
+pub(crate) mod devices;
+mod error;
+mod query;
+#[cfg(test)]
+mod tests;
+
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 
+pub(crate) use crate::routes::error::FileError;
+pub(crate) use crate::routes::query::Author;
+use crate::routes::query::{author, source};
 use admin_client::endpoints;
+use admin_client::route::Route;
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use futures::{StreamExt, stream};
 use futures::future::BoxFuture;
-use operator_api::admin::boot::BootDevice;
+use futures::{StreamExt, stream};
+pub(crate) use member::admin::body::ByteStream;
+use member::admin::body::{drain, timed};
+use member::admin::{Call, Handlers, Outcome, Reader, ensure_token, needs_token};
 use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery, StoredFile};
 use parking_lot::Mutex;
-use member::admin::access::needs_token;
-pub use member::admin::body::ByteStream;
-use member::admin::body::{drain, timed};
-pub use crate::routes::error::FileError;
-pub use crate::routes::query::Author;
-use crate::routes::query::{author, source};
-pub use member::admin::file_view::FileView;
-use member::admin::routes::{Call, Handlers};
-use member::admin::{Admin, ErrorResponse, Outcome, Reader};
 
 /// Small files, each with its name.
-pub type Batch = Vec<(String, Bytes)>;
+pub(crate) type Batch = Vec<(String, Bytes)>;
 
 /// Files that a group holds.
-pub trait FileStore: Send + Sync + 'static {
+pub(crate) trait FileStore: Send + Sync + 'static {
     /// Returns a page of files sorted by path, starting after `after`. The page is empty at the end.
     /// Without `after` the read is linearizable; with it, even if empty, it uses this member's copy.
     fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>>;
-    /// What `client` may see without the token. Waits up to 2 s for the access rules to be in force, and then fails with
-    /// [`FileError::Unavailable`].
-    fn view(&self, client: IpAddr) -> BoxFuture<'_, Result<FileView, FileError>>;
     /// Stores a file, replacing the one at that path. A sync source can replace only the files that it uploaded.
     /// `length` is the size that the client announced. A body that ends with an error changes nothing.
     fn put(
@@ -66,42 +66,43 @@ pub trait FileStore: Send + Sync + 'static {
     fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>>;
     /// Removes a file. If a sync source asks (`source`), the file must have come from that source.
     fn remove(&self, path: String, source: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>>;
-    /// The paths of the files whose content is not on this member's disk, sorted.
-    fn missing(&self) -> Vec<String>;
     /// Says which file a client gets for a name, and why. Templates are rendered only if `renders` is set.
     fn explain(&self, asked: NameQuery, renders: bool) -> BoxFuture<'_, NamePreview>;
-    /// At most `limit` boot devices from this member's state, for the status page: failed ones, pending installations,
-    /// and then the latest boots.
-    fn boots(&self, _limit: usize) -> BoxFuture<'_, Result<Vec<BootDevice>, FileError>> {
-        Box::pin(async { Ok(Vec::new()) })
-    }
 }
 
-/// The handlers respond with status 404 if the service has no files.
-pub(super) fn register(handlers: &mut Handlers) {
-    handlers.add_raw(endpoints::FILES, list);
-    handlers.add_raw(endpoints::PUT_FILES, crate::routes::batch::put_all);
-    handlers.add_raw(endpoints::GET_FILE, read);
-    handlers.add_raw(endpoints::PUT_FILE, put);
-    handlers.add_raw(endpoints::REMOVE_FILE, remove);
-    handlers.add_raw(endpoints::CONTENT, read_content);
-    handlers.add(endpoints::EXPLAIN, explain);
+pub(crate) type Store = Arc<dyn FileStore>;
+
+pub(crate) fn register(handlers: &mut Handlers, files: &Store) {
+    fn add<F>(handlers: &mut Handlers, route: Route, files: &Store, handler: fn(Store, Call, Body) -> F)
+    where
+        F: Future<Output = Outcome<Response>> + Send + 'static,
+    {
+        let files = files.clone();
+        handlers.add_raw(route, move |call, body| handler(files.clone(), call, body));
+    }
+    add(handlers, endpoints::FILES, files, list);
+    add(handlers, endpoints::PUT_FILES, files, batch::put_all);
+    add(handlers, endpoints::GET_FILE, files, read);
+    add(handlers, endpoints::PUT_FILE, files, put);
+    add(handlers, endpoints::REMOVE_FILE, files, remove);
+    add(handlers, endpoints::CONTENT, files, read_content);
+    handlers.add_method(endpoints::EXPLAIN, files, explain);
 }
 
 /// Streams one JSON array, page by page: ten million files would not fit into memory for each caller.
-async fn list(call: Call, _: Body) -> Outcome<Response> {
+async fn list(files: Store, call: Call, _: Body) -> Outcome<Response> {
     let (admin, reader, is_stale) = (call.admin.clone(), call.reader, call.accepts_stale());
     // This member's access rules may be stale too.
     if is_stale {
         ensure_token(reader, &call.parts.headers, "a listing without a leader")?;
     }
-    let first = admin.files()?.list(is_stale.then(String::new)).await?;
+    let first = files.list(is_stale.then(String::new)).await?;
     let view = admin.view(reader).await?;
     let is_filtered = view.is_restricted();
     let items = stream::try_unfold((first, view, ""), move |(page, view, mut comma)| {
-        let admin = admin.clone();
+        let (admin, files) = (admin.clone(), files.clone());
         async move {
-            let (Some(last), Some(files)) = (page.last(), &admin.files) else {
+            let Some(last) = page.last() else {
                 return Ok(None);
             };
             let mut json = Vec::new();
@@ -137,10 +138,10 @@ async fn list(call: Call, _: Body) -> Outcome<Response> {
     Ok(response)
 }
 
-async fn explain(Call { admin, reader, .. }: Call, asked: NameQuery) -> Outcome<NamePreview> {
+async fn explain(files: Store, Call { admin, reader, .. }: Call, asked: NameQuery) -> Outcome<NamePreview> {
     let (from, is_restricted) = (asked.from, admin.view(reader).await?.is_restricted());
     // A rendered file may hold passwords, and the rules may ask its clients for one.
-    let mut preview = admin.files()?.explain(asked, !is_restricted).await;
+    let mut preview = files.explain(asked, !is_restricted).await;
     if is_restricted && let Reader::Anonymous(client) = reader {
         if from.to_canonical() != client {
             return Err(needs_token(&format!(
@@ -155,25 +156,16 @@ async fn explain(Call { admin, reader, .. }: Call, asked: NameQuery) -> Outcome<
     Ok(preview)
 }
 
-/// Fails without the token, and says whether it is wrong or `what` lacks it.
-pub(super) fn ensure_token(reader: Reader, headers: &HeaderMap, what: &str) -> Outcome<()> {
-    match headers.contains_key(header::AUTHORIZATION) {
-        _ if matches!(reader, Reader::Authorized) => Ok(()),
-        true => Err(member::admin::access::wrong_token()),
-        false => Err(needs_token(what)),
-    }
-}
-
-async fn read(call: Call, _: Body) -> Outcome<Response> {
+async fn read(files: Store, call: Call, _: Body) -> Outcome<Response> {
     let (admin, reader, path) = (&call.admin, call.reader, call.name());
-    let found = admin.files()?.get(path.to_owned()).await;
+    let found = files.get(path.to_owned()).await;
     // Check access after the read, because the rules for a name depend on which files the member has.
     if !admin.view(reader).await?.shows(path) {
         return Err(needs_token(
             "the access rules deny your address this file, so reading it",
         ));
     }
-    if matches!(reader, Reader::Anonymous(_)) && admin.files()?.is_private(path) {
+    if matches!(reader, Reader::Anonymous(_)) && files.is_private(path) {
         return Err(needs_token(
             "this is the source of a boot profile's template, so reading it",
         ));
@@ -182,18 +174,17 @@ async fn read(call: Call, _: Body) -> Outcome<Response> {
     Ok(content(&info.sha256, info.size, bytes))
 }
 
-async fn read_content(call: Call, _: Body) -> Outcome<Response> {
-    let (size, bytes) = call.admin.files()?.content(call.name().to_owned()).await?;
+async fn read_content(files: Store, call: Call, _: Body) -> Outcome<Response> {
+    let (size, bytes) = files.content(call.name().to_owned()).await?;
     Ok(content(call.name(), size, bytes))
 }
 
-async fn remove(call: Call, _: Body) -> Outcome<Response> {
-    let files = call.admin.files()?;
+async fn remove(files: Store, call: Call, _: Body) -> Outcome<Response> {
     files.remove(call.name().to_owned(), source(&call)?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-async fn put(call: Call, body: Body) -> Outcome<Response> {
+async fn put(files: Store, call: Call, body: Body) -> Outcome<Response> {
     let length = call
         .parts
         .headers
@@ -204,7 +195,6 @@ async fn put(call: Call, body: Body) -> Outcome<Response> {
     let lent = Arc::clone(&body);
     let lent = stream::poll_fn(move |context| lent.lock().poll_next_unpin(context)).boxed();
     let stored = async {
-        let files = call.admin.files()?;
         Outcome::Ok(
             files
                 .put(call.name().to_owned(), author(&call)?, length, lent)
@@ -216,17 +206,6 @@ async fn put(call: Call, body: Body) -> Outcome<Response> {
         drain(stream::poll_fn(move |context| body.lock().poll_next_unpin(context)).boxed()).await;
     }
     Ok(axum::Json(outcome?).into_response())
-}
-
-impl Admin {
-    pub(super) fn files(&self) -> Outcome<&dyn FileStore> {
-        self.files.as_deref().ok_or_else(|| {
-            ErrorResponse::new(
-                StatusCode::NOT_FOUND,
-                format!("the {} service has no files", self.service),
-            )
-        })
-    }
 }
 
 fn content(sha256: &str, size: u64, bytes: ByteStream) -> Response {

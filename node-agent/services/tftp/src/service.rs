@@ -1,11 +1,11 @@
 //! Connects the TFTP service to the agent: its options, its files behind `/v1/files`, and its part of the
 //! status.
 
-mod admin;
 mod cache;
 mod contents;
 mod devices;
 mod naming;
+mod probes;
 mod proxy_dhcp;
 mod settings;
 #[cfg(test)]
@@ -22,6 +22,7 @@ use listenfd::ListenFd;
 use member::config::{LiveConfig, Setup};
 use member::health::Lacks;
 use member::kubernetes::Route;
+use member::service::{Checked, Inputs, Member, Started, serve, start_node};
 use operator_api::MemberConfig;
 use operator_api::config::{LOCAL_ROOT, TftpSettings};
 use replication::{Node, Replica, ServeError, Service as _, Shutdown, VolatileTable};
@@ -32,16 +33,15 @@ use tftp_server::http::{HttpOptions, HttpServer};
 use tftp_server::requests::{Controls, Metrics};
 use tftp_server::tftp::{MovingAddress, Options, Tftp};
 use tokio::sync::watch;
-use member::service::{Checked, Inputs, Member, Started, serve, start_node};
 
+use crate::admin::Adapter;
 use crate::sources::{PendingSources, Sources};
-use admin::Adapter;
 
 /// Maximum number of rows in the status page's table of running transfers.
 const TRANSFERS_SHOWN_MAX: usize = 200;
 
 /// Starts the node and prepares the service.
-pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
+pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let (node, replica, live) = start_counting(member.setup).await?;
     let effective = live.effective();
     let (config, tftp, registry) = (&effective.config, settings::of(&effective)?, member.registry);
@@ -80,7 +80,6 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let web = serve_web(web, member.until.clone());
     let service = Tftp::serve(options, replica.clone(), member.until);
     let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
-    let shown = replica.clone();
     let admin = Adapter::new(
         files.clone(),
         replica.clone(),
@@ -89,28 +88,26 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         cache.is_some(),
     );
     let upkeep = keep_boot_records(&files, &replica, cache.is_some());
+    let reconfigure = settings::reconfigure(updates, files.clone(), sources.updates(), replica.health());
+    let serving = Box::pin(async {
+        tokio::select! {
+            ended = async { tokio::try_join!(serve(service), web).map(drop) } => ended,
+            never = sources.run() => match never {},
+            never = upkeep => match never {},
+        }
+    });
     let started = Started {
-        node,
-        config: live,
-        contents: Some(Arc::new(contents::Contents(files.clone(), replica.clone()))),
-        reconfigure: settings::reconfigure(updates, files, sources.updates(), replica.health()),
-        upstream: None,
-        serving: Box::pin(async {
-            tokio::select! {
-                ended = async { tokio::try_join!(serve(service), web).map(drop) } => ended,
-                never = sources.run() => match never {},
-                never = upkeep => match never {},
-            }
-        }),
-        client_address: client_address.to_string(),
+        contents: Some(Arc::new(contents::Contents(files, replica.clone()))),
+        reconfigure,
         ports: tftp.http.iter().map(|_| HttpServer::PORT).collect(),
-        detail: Arc::new(move || tftp_server::tftp::transfers(&shown, &metrics, TRANSFERS_SHOWN_MAX)),
+        detail: Arc::new(move || tftp_server::tftp::transfers(&replica, &metrics, TRANSFERS_SHOWN_MAX)),
         lacks,
         handlers: admin.handlers(),
-        files: Some(Arc::new(admin)),
-        devices: None,
+        files: Some(Arc::new(admin.clone())),
+        probed: probes::ports,
+        ..Started::new((node, live), client_address, serving)
     };
-    let started = proxy_dhcp::beside(started, for_dhcp);
+    let started = proxy_dhcp::beside(started, for_dhcp, admin);
     match cache {
         Some(cache) => cache::beside(cache, started, registry),
         None => Ok(started),
@@ -133,7 +130,7 @@ fn keep_boot_records(
 
 /// Starts the node, and lets the effects of a change count the files of a source.
 async fn start_counting(setup: &Setup) -> anyhow::Result<(Node, Replica<TftpState>, LiveConfig)> {
-    let (node, replica, live) = start_node::<Tftp>(setup).await?;
+    let (node, replica, live) = start_node::<TftpState>(setup).await?;
     let counted = replica.clone();
     live.count_files_with(move |name, except| {
         counted.local(|state| {
@@ -142,8 +139,8 @@ async fn start_counting(setup: &Setup) -> anyhow::Result<(Node, Replica<TftpStat
                 .source_records()
                 .get(name)
                 .and_then(|record| record.imported.as_deref());
-            let except =
-                except.filter(|place| imported.is_some_and(|imported| crate::sources::is_at(imported, place)));
+            let except = except
+                .filter(|place| imported.is_some_and(|imported| crate::sources::is_at(imported, place)));
             let own = state.sourced().filter(|(.., source)| *source == name);
             own.filter(|(path, ..)| except.is_none_or(|place| !path.as_str().starts_with(place)))
                 .count()
@@ -166,7 +163,7 @@ fn passed_socket(
     Ok((socket, passed.unwrap_or(listen)))
 }
 
-pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
+pub(crate) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
     settings::live(inputs)?;
     settings::sources(inputs.effective, inputs.reads_files)?;
     Ok(Checked {

@@ -134,6 +134,6 @@ fn clients(group: &Group) -> &'static str {
         Some(ServiceKind::Tftp) => "transfers continue",
         Some(ServiceKind::Kv) => "requests continue; each leader change delays some for milliseconds",
         Some(ServiceKind::Adc) => "users of a replaced pod are asked to reconnect, and get their nicks back",
-        None => "clients are redirected to the new leader",
+        _ => "clients are redirected to the new leader",
     }
 }

@@ -2,11 +2,10 @@
 
 use anyhow::ensure;
 use keys::Label;
-use replication::{ConfigHistory, ConfigVersion, Credentials, Replay};
+use replication::{Accounts, ConfigHistory, ConfigVersion, Credentials, Replay};
 use uuid::Uuid;
 
 use super::timeline::RecoveryTarget;
-use crate::services::{self, Accounts};
 
 /// Who had access at the end of the archive.
 pub(crate) struct LatestAccess {
@@ -25,7 +24,7 @@ impl LatestAccess {
         Ok(Self {
             group: replay.header().group_id,
             unix_ms,
-            accounts: Accounts::of(replay),
+            accounts: replay.accounts(),
             config: replay.config().clone(),
             credentials: credentials(replay)?,
         })
@@ -38,7 +37,9 @@ pub(crate) fn carry_over(latest: &LatestAccess, restored: &mut Replay) -> anyhow
         "the credentials are the latest that the archive has, of {}",
         RecoveryTarget::Time(latest.unix_ms)
     )];
-    latest.accounts.put_into(restored)?;
+    restored
+        .set_accounts(&latest.accounts)
+        .map_err(anyhow::Error::msg)?;
     carry_config(&latest.config, restored)?;
     lines.extend(differences(latest, restored)?);
     Ok(lines)
@@ -55,7 +56,7 @@ fn carry_config(latest: &ConfigHistory, restored: &mut Replay) -> anyhow::Result
         label_of(restored.config()).unwrap_or_default(),
         latest.versions().to_vec(),
     );
-    if services::users_close_store(restored) {
+    if restored.requires_login() {
         former.required.remove("service.tokensFile");
     }
     let is_closed = |version: &ConfigVersion| {
@@ -91,7 +92,7 @@ pub(crate) fn label_of(config: &ConfigHistory) -> Option<Label> {
 /// The credentials of a state and of its configuration.
 fn credentials(replay: &Replay) -> anyhow::Result<Credentials> {
     let mut all = replay.credentials();
-    all.extend(services::passwords(replay)?);
+    all.extend(replay.passwords().map_err(anyhow::Error::msg)?);
     if let Some(config) = replay.config().newest() {
         let version = [config.version, config.unix_ms].map(u64::to_le_bytes).concat();
         all.insert(
@@ -129,6 +130,12 @@ pub(crate) fn differences(latest: &LatestAccess, restored: &Replay) -> anyhow::R
             format!("this moment {verb}: {}", base::printable(&names.join("; ")))
         });
     Ok(lines.collect())
+}
+
+/// The number of passwords that the keys in a backup's header cannot decrypt.
+pub(crate) fn unreadable_passwords(replay: &Replay) -> anyhow::Result<usize> {
+    let passwords = replay.passwords().map_err(anyhow::Error::msg)?;
+    Ok(passwords.values().filter(|password| password.is_empty()).count())
 }
 
 /// Maximum number of names in a line.

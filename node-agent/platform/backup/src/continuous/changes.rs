@@ -7,7 +7,6 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
-use operator_api::ServiceKind;
 use replication::{ArchivedEntry, Replay, StateChange};
 use serde_json::json;
 use uuid::Uuid;
@@ -97,7 +96,7 @@ impl ChangesArgs {
             let mut state = Replayed::open(recovery.archive, base, recovery.scratch).await?;
             state.replay.describe_changes();
             state.dates = Some(Dates::after(&state.replay, timeline, recovery.archive).await?);
-            let noun = if state.replay.header().service == ServiceKind::Tftp.name() {
+            let noun = if crate::decoder::has_files(&state.replay.header().service) {
                 ensure!(
                     !self.names.prefix().starts_with('/'),
                     "no file matches this --prefix: names have no leading slash"

@@ -11,8 +11,8 @@ use super::timeline::{Period, RecoveryTarget, Start, periods, unix_ms};
 use crate::archive::Archive;
 use crate::history::History;
 use crate::names::BackupName;
+use crate::note;
 use crate::selection::Selection;
-use crate::{note, services};
 
 /// An archive that is read for a restore.
 #[derive(Clone, Copy)]
@@ -181,7 +181,7 @@ impl Recovery<'_> {
     }
 
     async fn play(self, state: &mut Replayed, to: RecoveryTarget) -> anyhow::Result<End> {
-        let lost_before = services::unreadable_passwords(&state.replay)?;
+        let lost_before = super::access::unreadable_passwords(&state.replay)?;
         let end = state.play_to(self.archive, to).await?;
         state.expect_readable(lost_before).map(|()| end)
     }

@@ -19,7 +19,7 @@ use crate::archive::{Archive, KeyId};
 use crate::chunks::drain;
 use crate::contents::{Content, ContentDigest, verify_digest};
 use crate::names::BackupName;
-use crate::{disk, services};
+use crate::{disk, replay_of};
 
 /// A backup's state, with the entries that have been replayed on it.
 pub(crate) struct Replayed {
@@ -65,7 +65,7 @@ impl Replayed {
             let (key, chunks) = archive.backup(name).await?;
             disk::remove_partials_of(staged.path());
             disk::write_file(staged.path(), chunks).await?;
-            anyhow::Ok((key, services::replay_of(&Backup::read(staged.path())?)?))
+            anyhow::Ok((key, replay_of(&Backup::read(staged.path())?)?))
         };
         let (key, replay) = opened
             .await
@@ -231,7 +231,7 @@ impl Replayed {
     /// Fails if the log has added passwords whose key was rotated away before it was archived.
     pub(crate) fn expect_readable(&self, unreadable_in_base: usize) -> anyhow::Result<()> {
         ensure!(
-            services::unreadable_passwords(&self.replay)? <= unreadable_in_base,
+            super::access::unreadable_passwords(&self.replay)? <= unreadable_in_base,
             "the archive lacks the key of some passwords at this moment: choose one before or after the rotations of the secret"
         );
         Ok(())

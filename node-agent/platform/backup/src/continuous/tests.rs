@@ -2,7 +2,6 @@
 
 mod access;
 mod clocks;
-#[cfg(all(feature = "tftp", feature = "adc"))]
 mod model;
 
 use std::ops::RangeInclusive;
@@ -24,6 +23,16 @@ use crate::chunks::{from_bytes, stream_of};
 use crate::history::History;
 use crate::names::{BASE, BackupName};
 use crate::selection::Selection;
+
+/// The rules of recovery are tested on the real states of all services.
+pub(crate) fn decoders() -> [crate::Decoder; 3] {
+    use operator_api::ServiceKind::{Adc, Kv, Tftp};
+    [
+        crate::Decoder::of::<tftp_core::state::TftpState>(Tftp),
+        crate::Decoder::of::<KvState>(Kv),
+        crate::Decoder::of::<adc_core::state::AdcState>(Adc),
+    ]
+}
 
 /// An archive, and a log whose entry `N` has the time `N` seconds.
 struct Site {

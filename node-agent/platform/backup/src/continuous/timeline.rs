@@ -108,7 +108,7 @@ impl History {
             unix_ms: unix_ms(entry.name.taken()).max(origin.unix_ms.unwrap_or_default()),
             key: origin.key,
             is_base,
-            replays: is_base || origin.service != ServiceKind::Adc.name(),
+            replays: is_base || !origin.service.parse().is_ok_and(ServiceKind::reencrypts_backups),
         })
     }
 

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use jiff::{SignedDuration, Timestamp};
+use replication::Replay;
+use sha2::{Digest, Sha256};
 
 use super::recovery::Recovery;
 use super::replay::{End, Replayed};
 use super::timeline::{RecoveryTarget, Start};
-use crate::services::state_hash;
 
 impl Recovery<'_> {
     /// Replays the log up to the newest full backup, and fails only if their states differ. Says what it compared; `None`
@@ -67,6 +68,24 @@ impl Recovery<'_> {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// The first 64 bits of a state's SHA-256, in hexadecimal. It does not depend on the key of the state's passwords.
+fn state_hash(replay: &Replay) -> anyhow::Result<String> {
+    struct Hasher(Sha256);
+    impl std::io::Write for Hasher {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0.update(bytes);
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+    let mut hasher = Hasher(Sha256::new());
+    replay.freeze_decrypted().map_err(anyhow::Error::msg)?(&mut hasher)?;
+    Ok(hex::encode(&hasher.0.finalize()[..8]))
 }
 
 fn not_compared(why: &str) -> String {

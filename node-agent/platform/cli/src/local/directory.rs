@@ -1,23 +1,23 @@
 //! The data directory of `local`. All groups in it share one lock, one token and one `group.json`.
 
 use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::fs::{self, File, OpenOptions, TryLockError};
 
 use anyhow::{Context, bail};
 use base::atomic::Fsync;
 use base::small_file;
+use member::group::{GroupDescription, MemberAddress};
 use operator_api::config::ServiceKind;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use member::group::{GroupDescription, MemberAddress};
 
 /// The directory, locked by this process.
 #[derive(Debug)]
-pub(crate) struct Directory {
+pub struct Directory {
     path: PathBuf,
     is_temporary: bool,
     /// The members in `group.json`, by service.
@@ -27,7 +27,7 @@ pub(crate) struct Directory {
 
 impl Directory {
     /// Creates the directory if necessary, and locks it. Without `dir`, it creates a temporary one.
-    pub(crate) fn open(dir: Option<&Path>) -> anyhow::Result<Self> {
+    pub fn open(dir: Option<&Path>) -> anyhow::Result<Self> {
         let is_temporary = dir.is_none();
         let path = match dir {
             Some(dir) => std::path::absolute(dir)?,
@@ -48,7 +48,8 @@ impl Directory {
         })
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    /// Where it is.
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
@@ -96,7 +97,7 @@ impl Directory {
     }
 
     /// Removes the directory if it is temporary.
-    pub(crate) fn close(&self) -> anyhow::Result<()> {
+    pub fn close(&self) -> anyhow::Result<()> {
         if self.is_temporary {
             remove_dir(&self.path)?;
         }

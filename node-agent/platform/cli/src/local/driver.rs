@@ -18,7 +18,6 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::agent::MemberTemplate;
-use super::import::import;
 use super::layout::{Layout, MemberLayout};
 use super::listener::check_free;
 use super::membership::{MemberLayouts, Statuses, ask, observe};
@@ -392,17 +391,13 @@ impl Driver {
         }
         let seconds = self.started_at.elapsed().as_secs_f64();
         let details = self.statuses.values().filter_map(|status| status.detail.as_ref());
-        // A hub makes its own certificate at about this time, so only a configured one is certain to be known.
-        let keyprint = details
-            .filter(|detail| detail.service_detail["hasOwnCertificate"] != true)
-            .filter_map(|detail| detail.service_detail.get("keyprint")?.as_str())
-            .next();
+        let details = Vec::from_iter(details.map(|detail| &detail.service_detail));
         self.screen.ready(
             self.layout.service(),
             &format!(
                 "{} ready in {seconds:.2} s: {} (ctrl-C stops)",
                 self.layout.service(),
-                self.agent.service.try_it(keyprint)
+                self.agent.service.try_it(&details)
             ),
         );
     }
@@ -416,7 +411,9 @@ impl Driver {
         }
         let members = self.layouts.values().map(|slot| slot.admin.to_string()).collect();
         let leader = Leader::new(members, Some(self.token.clone()), IMPORT_WAIT)?;
-        self.tasks.import.spawn(import(leader, root));
+        self.tasks
+            .import
+            .spawn(super::flags::local(self.agent.service.kind)?.import(leader, root));
         Ok(())
     }
 

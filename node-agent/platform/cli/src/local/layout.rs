@@ -9,17 +9,17 @@
 //! DIR/tftp-0/           config.json, data/, log, log.1
 //! ```
 
+use std::fs::{self, OpenOptions};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::fs::{self, OpenOptions};
 
 use anyhow::{Context, bail};
+use member::group::MemberAddress;
 use operator_api::MemberStatus;
 use operator_api::config::{MemberConfig, ServiceKind};
 use operator_api::membership::{Initialization, WantedMember};
 use serde::{Deserialize, Serialize};
-use member::group::MemberAddress;
 
 use super::directory::{Directory, read_if_present, remove_dir, write_durably};
 use super::options::Options;

@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use member::service::local::ServiceOptions;
 use operator_api::config::{Durability, ServiceKind, Timing};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use member::service::local::ServiceOptions;
 
 use super::Args;
 
@@ -36,7 +36,7 @@ pub(crate) struct Options {
 impl Options {
     /// Extracts the options for one service's group from the command line.
     pub(crate) fn chosen(kind: ServiceKind, args: &Args) -> anyhow::Result<Self> {
-        let ServiceOptions { ip, port, own } = args.of_services.of(kind).choose()?;
+        let ServiceOptions { ip, port, own } = super::flags::local(kind)?.choose(&args.of_services.0)?;
         Ok(Self {
             ip,
             port,
@@ -79,7 +79,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use member::service::local::{LocalMember, local_config};
+    use member::service::local::LocalMember;
 
     #[derive(Debug, Parser)]
     struct Cli {
@@ -88,6 +88,7 @@ mod tests {
     }
 
     fn chosen(kind: ServiceKind, line: &str) -> anyhow::Result<Options> {
+        super::super::tests::install_services();
         let words = std::iter::once("local").chain(line.split_whitespace());
         Options::chosen(kind, &Cli::try_parse_from(words).unwrap().args)
     }
@@ -118,7 +119,11 @@ mod tests {
             chosen: &options.own,
             password_key_file: "password-key".as_ref(),
         };
-        match local_config(ServiceKind::Adc, &member).unwrap() {
+        match super::super::flags::local(ServiceKind::Adc)
+            .unwrap()
+            .config(ServiceKind::Adc, &member)
+            .unwrap()
+        {
             ServiceSettings::Adc(config) => config,
             other => panic!("{other:?}"),
         }

@@ -100,18 +100,15 @@ async fn restore_from(
     verify: Verify<'_>,
 ) -> anyhow::Result<()> {
     let service = backup::service_of(&backup.header)?;
-    crate::services::require(service)?;
-    if args.check {
-        backup::verify_state(service, &backup).context("decoding the backup's state")?;
-    }
+    let built = member::service::agent().service(service)?;
+    let summary = args.check.then(|| built.verify(&backup)).transpose();
+    let summary = summary.context("decoding the backup's state")?.flatten();
     if args.check || args.trial {
         verify(&backup)?;
     }
     writeln!(output::stdout(), "{}", backup::describe(&backup.header))?;
-    if args.check
-        && let Some(users) = backup::describe_users(service, &backup)?
-    {
-        writeln!(output::stdout(), "{users}")?;
+    if let Some(summary) = summary {
+        writeln!(output::stdout(), "{summary}")?;
     }
     // Free the memory of a converted etcd snapshot: the group may run for days.
     drop(backup);

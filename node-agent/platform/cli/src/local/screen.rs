@@ -15,7 +15,7 @@ use crate::status;
 
 /// The output of `local`, shared by its groups.
 #[derive(Debug, Clone)]
-pub(crate) struct Screen(Arc<Mutex<ScreenState>>);
+pub struct Screen(Arc<Mutex<ScreenState>>);
 
 #[derive(Debug)]
 struct ScreenState {
@@ -63,8 +63,7 @@ impl Screen {
     }
 
     /// Prints plain lines also on a terminal, so that other output can appear between them.
-    #[cfg(feature = "tftp")]
-    pub(crate) fn lines() -> Self {
+    pub fn lines() -> Self {
         Self::with_format(OutputFormat::Lines)
     }
 
@@ -96,7 +95,7 @@ impl Screen {
     }
 
     /// Shows a message about an event.
-    pub(crate) fn say(&self, text: &str) {
+    pub fn say(&self, text: &str) {
         self.0.lock().say(text);
     }
 

@@ -3,10 +3,11 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
+use member::service::local::LocalMember;
 use operator_api::config::{ServiceKind, ServiceSettings};
 use serde_json::{Map, Value};
-use member::service::local::{self as services, LocalMember};
 
+use super::flags::local;
 use super::layout::MemberLayout;
 
 /// A service and its resolved options.
@@ -36,11 +37,11 @@ impl Service {
             root: self.root.as_deref(),
             password_key_file: &self.password_key_file,
         };
-        services::local_config(self.kind, &member)
+        local(self.kind)?.config(self.kind, &member)
     }
 
-    /// A hint on how to try the service. `keyprint` is the fingerprint of the server's certificate, if clients pin it.
-    pub(crate) fn try_it(&self, keyprint: Option<&str>) -> String {
+    /// A hint on how to try the service. `details` are the service's parts of the members' statuses.
+    pub(crate) fn try_it(&self, details: &[&Value]) -> String {
         let mut at = self.client;
         if at.ip().is_unspecified() {
             at.set_ip(match at {
@@ -48,6 +49,8 @@ impl Service {
                 SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
             });
         }
-        services::try_it(self.kind, at, keyprint)
+        local(self.kind)
+            .map(|local| local.try_it(at, details))
+            .unwrap_or_default()
     }
 }

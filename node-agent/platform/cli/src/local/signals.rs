@@ -5,7 +5,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// SIGINT (ctrl-C), SIGTERM and SIGHUP (the terminal is closed).
 #[derive(Debug)]
-pub(crate) struct Signals {
+pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
@@ -13,7 +13,7 @@ pub(crate) struct Signals {
 
 impl Signals {
     /// Catches the signals from now on.
-    pub(crate) fn catch() -> anyhow::Result<Self> {
+    pub fn catch() -> anyhow::Result<Self> {
         let catch = |kind| signal(kind).context("installing signal handlers");
         Ok(Self {
             interrupt: catch(SignalKind::interrupt())?,

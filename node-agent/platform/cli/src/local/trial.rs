@@ -8,12 +8,12 @@ use std::time::Duration;
 use admin_client::AdminClient;
 use anyhow::{Context, ensure};
 use base::read_token;
+use member::service::local::LocalMember;
 use operator_api::admin::Initialize;
 use operator_api::config::{Endpoint, LogFormat, MemberConfig, ServiceKind};
 use serde_json::Map;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
-use member::service::local::{self as services, LocalMember};
 
 use crate::local::directory::Directory;
 
@@ -104,7 +104,7 @@ fn config(directory: &Directory, file: &Path, service: ServiceKind) -> anyhow::R
         directory.path().join("data"),
         at(peer),
         at(admin),
-        services::local_config(service, &member)?,
+        super::flags::local(service)?.config(service, &member)?,
     );
     config.token_file = Some(directory.token_file());
     config.log_format = LogFormat::Text;

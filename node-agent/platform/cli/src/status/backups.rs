@@ -20,7 +20,7 @@ pub(super) struct Backups {
 /// Asks each group's leader, or else another member. `entry` is asked instead if given, because it may be a port forward.
 pub(super) async fn of_groups(rows: &[MemberStatus], entry: Option<String>) -> Backups {
     let mut backups = Backups::default();
-    for service in ServiceKind::ALL {
+    for service in ServiceKind::known() {
         let running = rows
             .iter()
             .filter(|row| row.service == service && row.pid.is_some());

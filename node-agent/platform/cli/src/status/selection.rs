@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use admin_client::AdminClient;
 use anyhow::ensure;
 use futures::future::join_all;
-use operator_api::{MemberStatus, ServiceKind};
 use member::group::{self, GroupDescription, MemberAddress};
+use operator_api::{MemberStatus, ServiceKind};
 
 use super::{ask, listing};
 use crate::target::Target;
 
 /// The rows of each selected directory, or those of a remote group, which has no directory.
-pub(crate) async fn statuses(
+pub async fn statuses(
     target: &Target,
     service: Option<ServiceKind>,
 ) -> anyhow::Result<Vec<(Option<PathBuf>, Vec<MemberStatus>)>> {

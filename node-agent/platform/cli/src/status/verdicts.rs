@@ -11,7 +11,7 @@ use operator_api::{MemberStatus, ServiceKind};
 /// The verdict of each service that has a member in `rows`. Rows without details are members that did not respond.
 pub(super) fn of_groups(rows: &[MemberStatus]) -> BTreeMap<ServiceKind, Verdict> {
     let mut verdicts = BTreeMap::new();
-    for service in ServiceKind::ALL {
+    for service in ServiceKind::known() {
         let members = || {
             rows.iter()
                 .filter(move |row| row.service == service && row.role != Role::Cache)

@@ -28,7 +28,17 @@ pub(super) fn who(token: Option<&AdminToken>) -> &str {
     token.map_or("the group's token", |token| &token.name)
 }
 
-pub(super) fn needs_token(what: &str) -> ErrorResponse {
+/// Fails without the token, and says whether it is wrong or `what` lacks it.
+pub fn ensure_token(reader: Reader, headers: &HeaderMap, what: &str) -> Outcome<()> {
+    match headers.contains_key(header::AUTHORIZATION) {
+        _ if matches!(reader, Reader::Authorized) => Ok(()),
+        true => Err(wrong_token()),
+        false => Err(needs_token(what)),
+    }
+}
+
+/// Status 401: `what` needs a token, and the request has none.
+pub fn needs_token(what: &str) -> ErrorResponse {
     let error = format!("{what} needs the group's token: send `Authorization: Bearer <token>`");
     ErrorResponse::new(StatusCode::UNAUTHORIZED, error)
 }

@@ -83,7 +83,7 @@ async fn backup(call: Call, _: Body) -> Outcome<Response> {
         content_apart,
     } = call.query()?;
     let admin = call.admin;
-    if !admin.service.state_is_everything() && !content_apart {
+    if admin.service.has_files() && !content_apart {
         return Err(ErrorResponse::new(
             StatusCode::CONFLICT,
             format!(

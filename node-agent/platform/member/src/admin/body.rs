@@ -50,7 +50,7 @@ pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Outcome<T> {
 }
 
 /// Streams a request body. It ends with an error if the client sends nothing for [`BODY_IDLE_MAX`].
-pub(super) fn timed(body: Body) -> ByteStream {
+pub fn timed(body: Body) -> ByteStream {
     let chunks = body.into_data_stream().map_err(io::Error::other);
     let chunks = tokio_stream::StreamExt::timeout(chunks, BODY_IDLE_MAX);
     let chunks = chunks.map(|chunk| match chunk {
@@ -65,7 +65,7 @@ pub(super) fn timed(body: Body) -> ByteStream {
 
 /// Reads the rest of a refused request. A client that is still sending would otherwise see a connection reset instead of
 /// the response (RFC 9112 §9.6).
-pub(super) async fn drain(mut body: ByteStream) {
+pub async fn drain(mut body: ByteStream) {
     let drained = async { while let Some(Ok(_)) = body.next().await {} };
     tokio::time::timeout(DRAIN_TIMEOUT, drained).await.ok();
 }

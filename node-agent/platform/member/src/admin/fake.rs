@@ -1,27 +1,27 @@
 //! A member without Raft and without a disk, for tests of the admin port and of its clients.
+#![allow(
+    missing_docs,
+    clippy::unwrap_used,
+    reason = "test support: a panic fails the test"
+)]
 
 use std::io;
 use std::net::IpAddr;
 use std::sync::Mutex;
 
-use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
-use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use replication::{BackupHeader, MemberInfo};
 use serde_json::json;
-use tftp::routes::{Author, ByteStream, FileError};
 
-use crate::admin::FileView;
 use super::*;
 
 /// A fake Raft node that leads or follows, and records the calls that it gets.
-pub(crate) struct Fake {
+pub struct Fake {
     leads: bool,
     status: NodeStatus,
-    pub(crate) health: Health,
+    pub health: Health,
     /// Leadership transfers complete only while this is true.
-    pub(crate) may_end: watch::Sender<bool>,
-    pub(crate) asked: Mutex<Vec<String>>,
+    pub may_end: watch::Sender<bool>,
+    pub asked: Mutex<Vec<String>>,
 }
 
 impl Fake {
@@ -116,7 +116,7 @@ impl Control for Fake {
 }
 
 /// The credentials of a member that knows [`TOKEN`], and has no peer certificate.
-pub(crate) struct OneToken;
+pub struct OneToken;
 
 impl server::Credentials for OneToken {
     fn token_keys(&self) -> Vec<admin_client::TokenKey> {
@@ -127,140 +127,44 @@ impl server::Credentials for OneToken {
     }
 }
 
-/// A store for one file, in memory. When it is not the leader's, it names node 2 as the leader.
-pub(crate) struct OneFile {
-    leads: bool,
-    content: Mutex<Option<Bytes>>,
-    /// How many of the next responses are truncated.
-    breaks: Mutex<u32>,
-    views: Mutex<std::vec::IntoIter<Result<FileView, FileError>>>,
-}
+/// The results of the first calls of [`ServiceFiles::view`]. Later calls permit all files.
+struct Views(Mutex<std::vec::IntoIter<Outcome<FileView>>>);
 
-impl OneFile {
-    fn check(&self, path: &str) -> Result<(), FileError> {
-        if !self.leads {
-            return Err(FileError::NotLeader { leader: Some(2) });
-        }
-        if path.contains("..") {
-            return Err(FileError::InvalidPath(format!("`{path}` leaves the store")));
-        }
-        Ok(())
+impl ServiceFiles for Views {
+    fn view(&self, _: IpAddr) -> BoxFuture<'_, Outcome<FileView>> {
+        let next = self.0.lock().unwrap().next();
+        Box::pin(std::future::ready(next.unwrap_or(Ok(FileView::All))))
     }
-}
-
-pub(crate) fn info(path: &str, size: u64) -> FileInfo {
-    FileInfo {
-        path: path.to_owned(),
-        size,
-        sha256: "ab".repeat(32),
-        version: 5,
-        source: None,
-    }
-}
-
-impl FileStore for OneFile {
     fn missing(&self) -> Vec<String> {
         Vec::new()
     }
-    fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
-        let page = Vec::from_iter(after.is_none().then(|| info("boot/a b", 3)));
-        Box::pin(async { self.check("").map(|()| page) })
-    }
-    fn view(&self, _: IpAddr) -> BoxFuture<'_, Result<FileView, FileError>> {
-        let next = self.views.lock().unwrap().next();
-        Box::pin(std::future::ready(next.unwrap_or(Ok(FileView::All))))
-    }
-    fn put(
-        &self,
-        path: String,
-        _: Author,
-        length: Option<u64>,
-        body: ByteStream,
-    ) -> BoxFuture<'_, Result<StoredFile, FileError>> {
-        Box::pin(async move {
-            self.check(&path)?;
-            let chunks: Vec<Bytes> = body
-                .try_collect()
-                .await
-                .map_err(|error| FileError::BodyBroken(error.to_string()))?;
-            let content = Bytes::from(chunks.concat());
-            let size = u64::try_from(content.len()).unwrap();
-            assert!(length.is_none_or(|length| length == size));
-            *self.content.lock().unwrap() = Some(content);
-            let (file, warnings) = (info(&path, size), Vec::new());
-            Ok(StoredFile { file, warnings })
-        })
-    }
-    fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>> {
-        Box::pin(async move {
-            self.check(&path)?;
-            let content = self
-                .content
-                .lock()
-                .unwrap()
-                .clone()
-                .ok_or(FileError::NotFound(path.clone()))?;
-            let size = u64::try_from(content.len()).unwrap();
-            let mut breaks = self.breaks.lock().unwrap();
-            if *breaks > 0 {
-                *breaks -= 1;
-                let chunks = [
-                    Ok(content.slice(..content.len() / 2)),
-                    Err(io::Error::other("broken")),
-                ];
-                return Ok((info(&path, size), stream::iter(chunks).boxed()));
-            }
-            Ok((info(&path, size), stream::iter([Ok(content)]).boxed()))
-        })
-    }
-    fn explain(&self, asked: NameQuery, _renders: bool) -> BoxFuture<'_, NamePreview> {
-        Box::pin(std::future::ready(NamePreview {
-            explained: NameExplained {
-                steps: vec![format!("{} asks for `{}`", asked.from, asked.name)],
-                file: None,
-            },
-            rendered: None,
-        }))
-    }
-    fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>> {
-        Box::pin(async move {
-            let (info, bytes) = self.get("boot/a b".to_owned()).await?;
-            match info.sha256 == sha256 {
-                true => Ok((info.size, bytes)),
-                false => Err(FileError::NotFound(sha256)),
-            }
-        })
-    }
-    fn remove(&self, path: String, _: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>> {
-        Box::pin(async move {
-            self.check(&path)?;
-            self.content
-                .lock()
-                .unwrap()
-                .take()
-                .map(drop)
-                .ok_or(FileError::NotFound(path))
-        })
-    }
 }
 
-pub(crate) const GROUP: Uuid = Uuid::from_u128(7);
-pub(crate) const TOKEN: &str = "correct-horse";
+/// Rules that refuse only the file `secret`.
+pub fn restricted() -> FileView {
+    FileView::Only(Box::new(|path| path != "secret"))
+}
+
+/// The error of a member whose rules are not in force.
+pub fn no_rules() -> ErrorResponse {
+    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "no rules")
+}
+
+pub const GROUP: Uuid = Uuid::from_u128(7);
+pub const TOKEN: &str = "correct-horse";
 
 /// Settings from which a test builds a member.
-pub(crate) struct Setup {
-    pub(crate) status: NodeStatus,
-    pub(crate) token: Option<String>,
-    pub(crate) admin_address: String,
-    /// How many file responses are truncated.
-    pub(crate) breaks: u32,
-    /// The results of the first calls of [`FileStore::view`]. Later calls permit all files.
-    pub(crate) views: Vec<Result<FileView, FileError>>,
+pub struct Setup {
+    pub status: NodeStatus,
+    pub token: Option<String>,
+    pub admin_address: String,
+    /// The results of the first calls of [`ServiceFiles::view`]. Later calls permit all files.
+    pub views: Vec<Outcome<FileView>>,
 }
 
 impl Setup {
     /// Node 1 at the first address, in a group with node 2 at the second one; one of the two leads.
-    pub(crate) fn new(leads: bool, own_address: &str, other_address: &str) -> Self {
+    pub fn new(leads: bool, own_address: &str, other_address: &str) -> Self {
         let info = |id: u64, admin_address: &str| MemberInfo {
             id,
             name: format!("tftp-{id}"),
@@ -298,13 +202,12 @@ impl Setup {
             status,
             token,
             admin_address: own_address.to_owned(),
-            breaks: 0,
             views: Vec::new(),
         }
     }
 
     /// Makes the member. Returns its node, too, and the sender of its phase.
-    pub(crate) fn admin(self) -> (Admin, Arc<Fake>, watch::Sender<Phase>) {
+    pub fn admin(self) -> (Admin, Arc<Fake>, watch::Sender<Phase>) {
         let leads = self.status.role == replication::Role::Leader;
         let node = Arc::new(Fake {
             leads,
@@ -314,12 +217,6 @@ impl Setup {
             asked: Mutex::default(),
         });
         let (sender, phase) = watch::channel(Phase::Running);
-        let files = OneFile {
-            leads,
-            content: Mutex::default(),
-            breaks: Mutex::new(self.breaks),
-            views: Mutex::new(self.views.into_iter()),
-        };
         let admin = Admin {
             service: ServiceKind::Tftp,
             name: "tftp-0".to_owned(),
@@ -334,8 +231,9 @@ impl Setup {
             discovery: Discovery::new(false),
             config: None,
             monitor: None,
-            files: Some(Arc::new(files)),
-            devices: None,
+            files: Some(Arc::new(Views(Mutex::new(self.views.into_iter())))),
+            section: &crate::page::Section::PLAIN,
+            page_parts: None,
             handlers: Handlers::default(),
             archived: None,
             read_backup: ::backup::read,

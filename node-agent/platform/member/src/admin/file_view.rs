@@ -3,10 +3,22 @@
 //! A member has no rules for a moment during each change of the configuration, also after it has admitted a request.
 //! That is no denial: the request waits for a [`FileView`], or fails.
 
+use std::net::IpAddr;
+
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use serde_json::Value;
 
 use super::{Admin, Outcome, Reader};
+
+/// What the admin port must know of a service that has files.
+pub trait ServiceFiles: Send + Sync + 'static {
+    /// What `client` may see without the token. Waits up to 2 s for the access rules to be in force, and then fails with
+    /// status 503.
+    fn view(&self, client: IpAddr) -> BoxFuture<'_, Outcome<FileView>>;
+    /// The paths of the files whose content is not on this member's disk, sorted.
+    fn missing(&self) -> Vec<String>;
+}
 
 /// What one version of the access rules permits one caller.
 pub enum FileView {
@@ -17,11 +29,13 @@ pub enum FileView {
 }
 
 impl FileView {
-    pub(super) const fn is_restricted(&self) -> bool {
+    /// Whether access rules apply to the caller.
+    pub const fn is_restricted(&self) -> bool {
         matches!(self, Self::Only(_))
     }
 
-    pub(super) fn shows(&self, path: &str) -> bool {
+    /// Whether the caller may read the file at `path`.
+    pub fn shows(&self, path: &str) -> bool {
         match self {
             Self::All => true,
             Self::Only(is_public) => is_public(path),
@@ -45,11 +59,11 @@ impl FileView {
 
 impl Admin {
     /// Fails with status 503 if the caller needs the rules, and they do not come into force in time.
-    pub(super) async fn view(&self, reader: Reader) -> Outcome<FileView> {
+    pub async fn view(&self, reader: Reader) -> Outcome<FileView> {
         let (Reader::Anonymous(client), Some(files)) = (reader, &self.files) else {
             return Ok(FileView::All);
         };
-        Ok(files.view(client).await?)
+        files.view(client).await
     }
 
     /// The status must respond at once, above all on a member without rules. It then names no file.
@@ -63,65 +77,16 @@ impl Admin {
 mod tests {
     use std::sync::Arc;
 
-    use axum::body::{Body, to_bytes};
-    use axum::http::{Request, StatusCode};
-    use axum::response::Response;
     use serde_json::json;
-    use tower::ServiceExt as _;
 
     use super::*;
-    use crate::admin::fake::Setup;
-    use tftp::routes::FileError;
-
-    fn restricted() -> FileView {
-        FileView::Only(Box::new(|path| path != "secret"))
-    }
-
-    fn no_rules() -> FileError {
-        FileError::Unavailable("no rules".to_owned())
-    }
-
-    fn admin(views: Vec<Result<FileView, FileError>>) -> Admin {
-        let mut setup = Setup::new(true, "127.0.0.1:9401", "127.0.0.1:9402");
-        setup.views = views;
-        setup.admin().0
-    }
-
-    async fn get(admin: Admin, path: &str) -> Response {
-        let request = Request::get(path).body(Body::empty()).unwrap();
-        crate::admin::router(admin).oneshot(request).await.unwrap()
-    }
-
-    #[tokio::test]
-    async fn request_that_loses_the_rules_after_its_admission_gets_503() {
-        for path in [
-            "/v1/files",
-            "/v1/files/a",
-            "/v1/names?name=a&from=192.0.2.7",
-            "/v1/boot/devices",
-        ] {
-            let response = get(admin(vec![Err(no_rules())]), path).await;
-            assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE, "{path}");
-        }
-    }
-
-    #[tokio::test]
-    async fn listing_is_aborted_when_its_headers_no_longer_hold() {
-        for (first, next, is_complete) in [
-            (FileView::All, Ok(restricted()), false),
-            (FileView::All, Err(no_rules()), false),
-            (restricted(), Err(no_rules()), false),
-            (restricted(), Ok(restricted()), true),
-            (restricted(), Ok(FileView::All), true),
-        ] {
-            let response = get(admin(vec![Ok(first), next]), "/v1/files").await;
-            assert_eq!(to_bytes(response.into_body(), 1 << 20).await.is_ok(), is_complete);
-        }
-    }
+    use crate::admin::fake::{Setup, no_rules, restricted};
 
     #[tokio::test]
     async fn status_names_a_refused_file_only_to_the_token() {
-        let mut admin = admin(vec![Ok(restricted()), Err(no_rules())]);
+        let mut setup = Setup::new(true, "127.0.0.1:9401", "127.0.0.1:9402");
+        setup.views = vec![Ok(restricted()), Err(no_rules())];
+        let mut admin = setup.admin().0;
         admin.detail = Arc::new(|| json!({"transfers": [{"file": "a"}, {"file": "secret"}]}));
         let shown = |reader| admin.status_for(reader).detail.unwrap().service_detail["transfers"].take();
         let (anyone, hidden) = (

@@ -1,41 +1,38 @@
 //! Gives the status page what its reader may see of this member.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
 use futures::future::BoxFuture;
-use operator_api::admin::boot::BootDevice;
-use operator_api::admin::devices::{Devices, DevicesQuery};
 use prometheus::proto::MetricFamily;
 use replication::{NodeStatus, RecentEntry};
 
 use super::{Admin, Reader};
-use crate::page::{BOOTS_SHOWN, DEVICES_SHOWN, Page};
+use crate::page::{Page, Parts};
+
+/// Renders the parts of the page that only a reader without restrictions may see.
+pub type PageParts = Arc<dyn Fn() -> BoxFuture<'static, Parts> + Send + Sync>;
 
 pub(super) async fn response(page: &Page, admin: &Admin, reader: Reader) -> Response {
-    let devices = devices(admin, reader).await;
+    let parts = parts(admin, reader).await.unwrap_or_default();
     let lacks_rules = admin
         .config
         .as_ref()
         .is_some_and(|config| config.node().rules().is_err());
     let is_restricted = lacks_rules || admin.status_view(reader).is_restricted();
-    page.response(admin.status_for(reader), devices, is_restricted)
+    page.response(admin.status_for(reader), parts, is_restricted)
         .await
 }
 
-async fn devices(admin: &Admin, reader: Reader) -> Option<(Devices, Vec<BootDevice>)> {
-    // The devices name files that only some clients may know of.
+async fn parts(admin: &Admin, reader: Reader) -> Option<Parts> {
+    // They name files that only some clients may know of.
     if admin.status_view(reader).is_restricted() {
         return None;
     }
-    let query = DevicesQuery {
-        limit: Some(DEVICES_SHOWN),
-        ..DevicesQuery::default()
-    };
-    let devices = admin.device_history(query).await.ok()?;
-    let boots = admin.files().ok()?.boots(BOOTS_SHOWN).await.unwrap_or_default();
+    let parts = admin.page_parts.as_ref()?().await;
     // Access rules may have come into force meanwhile.
-    (!admin.status_view(reader).is_restricted()).then_some((devices, boots))
+    (!admin.status_view(reader).is_restricted()).then_some(parts)
 }
 
 impl crate::page::Member for Admin {
@@ -78,7 +75,7 @@ mod tests {
     impl TestPage {
         fn new(setup: Setup) -> Self {
             let admin = Arc::new(setup.admin().0);
-            let page = Page::new(admin.service, admin.version, admin.clone());
+            let page = Page::new(admin.section, admin.version, admin.clone());
             Self { admin, page }
         }
 

@@ -13,7 +13,7 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use http_body_util::BodyExt as _;
 
-use crate::admin::ensure_token;
+use super::ensure_token;
 use super::routes::Call;
 use super::{ErrorResponse, Outcome, Reader};
 
@@ -94,15 +94,15 @@ mod tests {
         let routes = |leads| router(Setup::new(leads, "127.0.0.1:1", &leader).admin().0);
         let _server = JoinSet::from_iter([server::serve(listener, routes(true), OneToken, Shutdown::new())]);
         for (path, token, expected) in [
-            (format!("{leader}/v1/files"), TOKEN, 200),
+            (format!("{leader}/v1/recovery"), TOKEN, 200),
             (format!("{leader}/v1/status"), "wrong", 200),
-            (format!("{leader}/v1/files"), "wrong", 401),
+            (format!("{leader}/v1/recovery"), "wrong", 401),
             (
-                format!("{}/v1/files", leader.replace("127.0.0.1", "localhost")),
+                format!("{}/v1/recovery", leader.replace("127.0.0.1", "localhost")),
                 TOKEN,
                 502,
             ),
-            (format!("{leader}/v1/members/{leader}/v1/files"), TOKEN, 502),
+            (format!("{leader}/v1/members/{leader}/v1/recovery"), TOKEN, 502),
         ] {
             let request = Request::get(format!("/v1/members/{path}"))
                 .header(header::AUTHORIZATION, format!("Bearer {token}"));
@@ -126,7 +126,7 @@ mod tests {
             server::serve(leader, leads, OneToken, Shutdown::new()).await
         });
         let group = admin_client::leader::Leader::through(own, None, Duration::from_mins(1));
-        let listed = group.ask(|client, _| async move { client.files().await });
-        assert_eq!(listed.await.unwrap().0.len(), 1);
+        let status = group.ask(|client, _| async move { client.status().await });
+        assert!(status.await.unwrap().leads());
     }
 }

@@ -35,7 +35,8 @@ pub struct Call {
     pub token: Option<AdminToken>,
     /// The parameters in the path, decoded.
     pub(super) names: Vec<String>,
-    pub(super) parts: Parts,
+    /// Its method, URI and headers.
+    pub parts: Parts,
 }
 
 impl Call {
@@ -50,7 +51,17 @@ impl Call {
         header.is_some_and(|value| value == "true")
     }
 
-    pub(super) fn query<T: DeserializeOwned>(&self) -> Outcome<T> {
+    /// Logs a change of a file in the audit log, with this request's caller.
+    pub fn audit_file(&self, what: &str) {
+        base::audit::file_change(
+            what,
+            access::who(self.token.as_ref()),
+            &access::client(&self.parts).to_string(),
+        );
+    }
+
+    /// Parses the query. Fails with status 400.
+    pub fn query<T: DeserializeOwned>(&self) -> Outcome<T> {
         let Query(query) = Query::try_from_uri(&self.parts.uri)
             .map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
         Ok(query)
@@ -83,7 +94,8 @@ impl Handlers {
         });
     }
 
-    pub(super) fn add<Q, R, F>(
+    /// Serves an endpoint with a function of its decoded request.
+    pub fn add<Q, R, F>(
         &mut self,
         Endpoint { route, .. }: Endpoint<Q, R>,
         handler: impl Fn(Call, Q) -> F + Clone + Send + Sync + 'static,
@@ -112,11 +124,8 @@ impl Handlers {
     }
 
     /// Serves a route with a handler that reads and limits the body itself.
-    pub(super) fn add_raw<F>(
-        &mut self,
-        route: Route,
-        handler: impl Fn(Call, Body) -> F + Send + Sync + 'static,
-    ) where
+    pub fn add_raw<F>(&mut self, route: Route, handler: impl Fn(Call, Body) -> F + Send + Sync + 'static)
+    where
         F: Future<Output = Outcome<Response>> + Send + 'static,
     {
         let handler: Handler = Arc::new(move |call, body| Box::pin(handler(call, body)));
@@ -190,11 +199,9 @@ async fn refuse(admin: &Admin, body: Body, refusal: ErrorResponse) -> Response {
 
 /// The response of a route that this member's service does not have.
 fn of_another_service(admin: &Admin, route: Route) -> ErrorResponse {
-    let is_of_hub = route.path.starts_with("/v1/adc/");
-    let lack = if is_of_hub { "is not a hub" } else { "has no files" };
     ErrorResponse::new(
         StatusCode::NOT_FOUND,
-        format!("the {} service {lack}", admin.service),
+        format!("the {} service does not serve {}", admin.service, route.path),
     )
 }
 

@@ -1,14 +1,9 @@
-use std::sync::atomic::{AtomicUsize, Ordering};
-
 use axum::body::Body;
 use axum::http::Request;
-use bytes::Bytes;
-use futures::{StreamExt, stream};
-use operator_api::admin::FileInfo;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
-use super::fake::{Fake, GROUP, Setup, TOKEN, info};
+use super::fake::{Fake, GROUP, Setup, TOKEN};
 use super::*;
 
 struct Member {
@@ -285,7 +280,7 @@ async fn changes_need_the_token_and_reads_do_not() {
         assert!(body["error"].as_str().unwrap().contains("tokenFile"), "{body}");
     }
     assert!(member.node.asked.lock().unwrap().is_empty(), "nothing was done");
-    assert_eq!(member.get("/v1/files").await.0, StatusCode::OK);
+    assert_eq!(member.get("/v1/status").await.0, StatusCode::OK);
 }
 
 #[tokio::test]
@@ -454,62 +449,11 @@ async fn follower_names_the_leader() {
     for (method, path, body) in [
         ("POST", "/v1/membership/promote", "{\"nodeId\":3}"),
         ("POST", "/v1/membership/transfer", ""),
-        ("PUT", "/v1/files/a", "x"),
-        ("GET", "/v1/files/a", ""),
-        ("DELETE", "/v1/files/a", ""),
     ] {
         let (status, body) = member.change(method, path, body).await;
         assert_eq!(status, StatusCode::MISDIRECTED_REQUEST, "{method} {path}");
         assert_eq!(body["leaderAdminAddress"], "127.0.0.1:9402", "{method} {path}");
     }
-}
-
-#[tokio::test]
-async fn files_are_stored_read_listed_and_removed() {
-    let member = leader();
-    let (status, stored) = member.change("PUT", "/v1/files/boot/a%20b", "abc").await;
-    assert_eq!(
-        (status, &stored["path"], &stored["size"]),
-        (StatusCode::OK, &json!("boot/a b"), &json!(3))
-    );
-    let (status, headers, body) = member
-        .send(Request::get("/v1/files/boot/a%20b").body(Body::empty()).unwrap())
-        .await;
-    assert_eq!((status, body.as_str()), (StatusCode::OK, "abc"));
-    assert_eq!(headers["content-length"], "3");
-    assert_eq!(headers["etag"], format!("\"{}\"", "ab".repeat(32)));
-    let (_, list) = member.get("/v1/files").await;
-    assert_eq!(
-        serde_json::from_str::<Vec<FileInfo>>(&list).unwrap(),
-        [info("boot/a b", 3)]
-    );
-    assert_eq!(
-        member.change("DELETE", "/v1/files/boot/a%20b", "").await.0,
-        StatusCode::NO_CONTENT
-    );
-    assert_eq!(
-        member.change("DELETE", "/v1/files/boot/a%20b", "").await.0,
-        StatusCode::NOT_FOUND
-    );
-    assert_eq!(
-        member
-            .change("PUT", "/v1/files/..%2F..%2Fetc%2Fpasswd", "x")
-            .await
-            .0,
-        StatusCode::BAD_REQUEST
-    );
-}
-
-#[tokio::test]
-async fn broken_body_stores_nothing() {
-    let member = leader();
-    let chunks = [Ok(Bytes::from("ab")), Err(std::io::Error::other("gone"))];
-    let (status, body) = member
-        .change("PUT", "/v1/files/a", Body::from_stream(stream::iter(chunks)))
-        .await;
-    assert_eq!(status, StatusCode::BAD_REQUEST);
-    assert!(body["error"].as_str().unwrap().contains("gone"), "{body}");
-    assert_eq!(member.get("/v1/files/a").await.0, StatusCode::NOT_FOUND);
 }
 
 #[tokio::test]
@@ -521,22 +465,4 @@ async fn unknown_addresses_and_methods_are_problems_too() {
     assert!(body["error"].is_string(), "{body}");
     let wrong = Request::delete("/v1/status").body(Body::empty()).unwrap();
     assert_eq!(member.send(wrong).await.1["allow"], "GET,HEAD");
-}
-
-#[tokio::test]
-async fn refused_body_is_drained_so_that_the_client_sees_the_response() {
-    for (member, token) in [(leader(), "wrong"), (follower(), TOKEN)] {
-        let read = Arc::new(AtomicUsize::new(0));
-        let count = Arc::clone(&read);
-        let chunks = stream::iter(0..5).map(move |_| {
-            count.fetch_add(1, Ordering::Relaxed);
-            Ok::<_, std::io::Error>(Bytes::from("piece"))
-        });
-        let request = Request::put("/v1/files/a").header("authorization", format!("Bearer {token}"));
-        let (status, ..) = member
-            .send(request.body(Body::from_stream(chunks)).unwrap())
-            .await;
-        assert!(status.is_client_error());
-        assert_eq!(read.load(Ordering::Relaxed), 5, "{status}");
-    }
 }

@@ -129,7 +129,7 @@ fn validate(group: &GroupConfig, kind: ServiceKind, service_check: ServiceCheck)
 /// that they have it too.
 fn any_machine(kind: ServiceKind) -> Value {
     let mut member = placeholder(kind);
-    if kind == ServiceKind::Kv {
+    if kind.has_client_ca() {
         member["service"]["tls"] = serde_json::json!({"certFile": "cert.pem", "keyFile": "key.pem"});
         member["service"]["clientCaFile"] = "ca.pem".into();
     }

@@ -143,7 +143,7 @@ impl Effective {
     /// The further rules that must allow each download from a boot server: the group's former rules, and on an edge cache
     /// with rules of its own, these and the group's. Each set has the prefix of its files, and a configuration with only its rules.
     pub fn guards(&self) -> anyhow::Result<Vec<(&str, Self)>> {
-        let blank: MemberConfig = serde_json::from_value(placeholder(ServiceKind::Tftp))?;
+        let blank: MemberConfig = serde_json::from_value(placeholder(self.config.service.kind()))?;
         let guards = self.guards.iter().map(|set| {
             let config = set.config.overlay_on(&blank, |option, _| {
                 ReadRules::OPTIONS.contains(&option) || option == USERS

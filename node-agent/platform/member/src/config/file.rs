@@ -207,12 +207,9 @@ pub(crate) fn check_cache(
     addresses: &[String],
     own: &str,
 ) -> anyhow::Result<()> {
+    ensure!(service.has_caches(), "the service {service} has no edge caches");
     ensure!(
-        service != ServiceKind::Adc,
-        "only the services tftp and kv have edge caches, and this is {service}"
-    );
-    ensure!(
-        service == ServiceKind::Tftp || cache.near.is_empty(),
+        service.has_files() || cache.near.is_empty(),
         "`near` is only for edge caches of files, since keys always come from the members: remove it"
     );
     ensure!(

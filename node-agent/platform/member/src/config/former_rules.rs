@@ -4,7 +4,6 @@
 //! A source's files leave later than its configuration, so their rules stay too, until those files are gone.
 
 use anyhow::ensure;
-use operator_api::ServiceKind;
 use operator_api::config::group::GroupConfig;
 use operator_api::config::read_rules::ReadRules;
 use replication::Feature;
@@ -31,7 +30,7 @@ impl LiveConfig {
         let comment = "the rules that protected the restored files".to_owned();
         let added = self.amend(comment, move |live, next| {
             ensure!(
-                live.own().service.kind() == ServiceKind::Tftp,
+                live.own().service.kind().has_files(),
                 "only a boot server has such rules"
             );
             let mut wanted = (*live.effective()).clone();

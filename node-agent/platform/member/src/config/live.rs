@@ -10,8 +10,8 @@ use jiff::Timestamp;
 use keys::Keys;
 use operator_api::admin::config::ConfigStatus;
 use operator_api::config::group::differing_options;
-use operator_api::config::{Deployment, ServiceSettings};
-use operator_api::{MemberConfig, ServiceKind};
+use operator_api::config::{Deployment};
+use operator_api::{MemberConfig};
 use parking_lot::Mutex;
 use replication::{ConfigVersion, NoRules, Node, Shutdown};
 use serde_json::Value;
@@ -329,17 +329,17 @@ impl LiveConfig {
         false
     }
 
-    fn is_kv_cache(&self) -> bool {
-        self.0.part == Part::Cache && self.0.own.borrow().service.kind() == ServiceKind::Kv
+    fn is_cache_with_client_ca(&self) -> bool {
+        self.0.part == Part::Cache && self.0.own.borrow().service.kind().has_client_ca()
     }
 
     /// Makes a store's edge cache depend on its rules from now on, if it has a client CA or its group checks
     /// certificates. The members never see the certificates of a cache's clients, so only the cache can refuse them.
     fn notice_certificate_rules(&self, newest: Option<&ConfigVersion>) {
-        if !self.is_kv_cache() || self.0.state.borrow().checks_certificates {
+        if !self.is_cache_with_client_ca() || self.0.state.borrow().checks_certificates {
             return;
         }
-        let has_ca = matches!(&self.own().service, ServiceSettings::Kv(kv) if kv.client_ca_file.is_some());
+        let has_ca = self.own().service.client_ca_file().is_some();
         let Version { config, required, .. } = newest
             .and_then(|newest| self.open(newest).ok())
             .unwrap_or_default();
@@ -354,7 +354,7 @@ impl LiveConfig {
 
     fn set_rules(&self, in_force: Result<Option<&ConfigVersion>, NoRules>) {
         // A store's edge cache gets the group's tokens apart from the configuration, and forwards requests without them.
-        if !self.is_kv_cache() || self.0.state.borrow().checks_certificates {
+        if !self.is_cache_with_client_ca() || self.0.state.borrow().checks_certificates {
             self.0.node.set_rules(in_force);
             self.0.state.send_modify(|state| state.no_rules = in_force.err());
         }

@@ -15,12 +15,12 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use keys::secret::{self, Secret};
 use operator_api::Bytes;
-use operator_api::config::{Deployment, MemberConfig, ServiceKind};
+use operator_api::config::{Deployment, Listeners, MemberConfig, ServiceKind};
 use replication::{Candidacy, Seeds};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::config::service::{self, Listeners};
+use crate::config::service;
 use advertise::AdvertiseAddress;
 pub use advertise::seen_by_others;
 use cache::Role;
@@ -471,7 +471,7 @@ mod tests {
             (
                 ServiceKind::Adc,
                 json!({"role": "cache"}),
-                "only the services tftp and kv",
+                "the service adc has no edge caches",
             ),
             (
                 ServiceKind::Kv,

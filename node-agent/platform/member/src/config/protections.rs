@@ -11,7 +11,7 @@ use base::StateFile;
 use base::atomic::Fsync;
 use operator_api::MemberConfig;
 use operator_api::config::group::{GroupConfig, Scope};
-use operator_api::config::{Lapse, ServiceSettings};
+use operator_api::config::Lapse;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -66,9 +66,8 @@ pub(super) fn check(own: &MemberConfig, written: &Value) -> anyhow::Result<(Grou
 /// A client CA's file may hold the revocation lists too. `if_unreadable` stands in for a file that is being replaced.
 fn add_inline_lists(whole: &mut GroupConfig, own: &MemberConfig, if_unreadable: bool) {
     let has_list = |pem: Vec<u8>| String::from_utf8_lossy(&pem).contains("-----BEGIN X509 CRL-----");
-    if let ServiceSettings::Kv(kv) = &own.service
-        && let Some(cas) = &kv.client_ca_file
-        && base::TextInput::from(cas.as_path())
+    if let Some(cas) = own.service.client_ca_file()
+        && base::TextInput::from(cas)
             .read(FILE_BYTES_MAX)
             .map_or(if_unreadable, has_list)
     {
@@ -100,8 +99,9 @@ impl LiveConfig {
     /// or have a client CA that this edge cache lacks.
     pub fn compare_revocations(&self, digest: Option<u64>) -> Option<String> {
         let (mut since, is_cache) = (None, self.0.part == Part::Cache);
-        let lacks_ca =
-            is_cache && matches!(&self.own().service, ServiceSettings::Kv(kv) if kv.client_ca_file.is_none());
+        let lacks_ca = is_cache
+            && self.own().service.kind().has_client_ca()
+            && self.own().service.client_ca_file().is_none();
         self.0.state.send_if_modified(|state| {
             let required = &state.version.required;
             let revokes_others = digest.map_or(is_cache, |own| !required.contains(&revoked(own)));

@@ -56,7 +56,11 @@ pub(super) struct CheckIn {
 
 /// On an edge cache: reports its health to the group, and raises an alarm while no member responds. A link may pass reports and
 /// nothing larger, so `stall` says for how long the copying has failed, and why. Never returns.
-pub async fn check_in(config: LiveConfig, lacks: Lacks, (upstream, stall): (UpstreamLink, Stall)) {
+pub async fn check_in(
+    config: LiveConfig,
+    (lacks, probed): (Lacks, super::PortsOf),
+    (upstream, stall): (UpstreamLink, Stall),
+) {
     let (health, ports, mut heard) = (config.node().health(), OwnPorts::default(), Instant::now());
     let reporting = async {
         loop {
@@ -88,7 +92,7 @@ pub async fn check_in(config: LiveConfig, lacks: Lacks, (upstream, stall): (Upst
     };
     tokio::join!(
         reporting,
-        ports.run(&config, &lacks),
+        ports.run(&config, &lacks, probed),
         config.node().probe_writes()
     );
 }

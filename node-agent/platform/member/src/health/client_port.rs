@@ -10,9 +10,8 @@ use operator_api::verdict::MemberReport;
 use replication::Feature;
 use tokio::time::Instant;
 
-use super::Monitor;
-use super::probe::{self, Port, Protocol};
-use crate::config::LiveConfig;
+use super::probe::{self, Port};
+use super::{Monitor, Observed};
 
 /// The interval between probes, and the timeout of each.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,11 +53,12 @@ impl Monitor {
     pub(super) async fn probe_client_port(&self) {
         let (mut blocked, mut former) = (None, Vec::new());
         loop {
-            let mut ports = client_ports(&self.0.observed.config);
+            let mut ports = client_ports(&self.0.observed);
+            let web = web_port(&self.0.observed).map(|port| port.protocol);
             // The HTTP port changes with each member's restart, so the leader's may be another than this member's.
             let served = self.of_peers(|report| report.http_port.filter(|_| report.member.leads));
             ports.retain(|port| {
-                port.protocol != Protocol::Http || served.iter().all(|own| *own == port.address.port())
+                Some(port.protocol) != web || served.iter().all(|own| *own == port.address.port())
             });
             if std::mem::replace(&mut former, ports.clone()) != ports {
                 let mut recent = self.0.recent.lock();
@@ -126,26 +126,22 @@ impl Monitor {
 }
 
 /// The HTTP port that this member serves; 0 if it has none.
-pub(super) fn http_port(live: &LiveConfig) -> u16 {
-    let mut ports = probe::of_leader(&live.effective().config).into_iter();
-    ports
-        .find(|port| port.protocol == Protocol::Http)
-        .map_or(0, |port| port.address.port())
+pub(super) fn http_port(observed: &Observed) -> u16 {
+    web_port(observed).map_or(0, |port| port.address.port())
+}
+
+fn web_port(observed: &Observed) -> Option<Port> {
+    (observed.probed)(&observed.config.effective().config).web()
 }
 
 /// Each client port at each virtual IP. Pods probe none, because network policies may keep them from these ports.
-fn client_ports(live: &LiveConfig) -> Vec<Port> {
-    let config = &live.effective().config;
-    // A leader of 693aa96 ignores probes of ProxyDHCP.
-    let is_upgraded = live.node().supports(Feature::ConfigWriters);
-    let mut ports = probe::of_leader(config);
-    ports.retain(|port| {
-        config.deployment() != Deployment::Pod && (is_upgraded || port.protocol != Protocol::ProxyDhcp)
-    });
-    ports
-        .into_iter()
-        .flat_map(|port| port.at_virtual_ips(config))
-        .collect()
+fn client_ports(observed: &Observed) -> Vec<Port> {
+    let config = &observed.config.effective().config;
+    if config.deployment() == Deployment::Pod {
+        return Vec::new();
+    }
+    let ports = (observed.probed)(config).of_leader.into_iter();
+    ports.flat_map(|port| port.at_virtual_ips(config)).collect()
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::Lacks;
-use super::probe::{self, Port};
+use super::probe::{self, Port, PortsOf};
 use crate::config::LiveConfig;
 
 /// The interval between requests, and the timeout of each.
@@ -59,11 +59,15 @@ impl OwnPorts {
     }
 
     /// Returns at once if the sockets are inherited. They may be shared, as under `local`, so any member could respond.
-    pub(super) async fn run(&self, config: &LiveConfig, lacks: &Lacks) {
+    pub(super) async fn run(&self, config: &LiveConfig, lacks: &Lacks, probed: PortsOf) {
         while !config.inherits_sockets() {
             // A member that is not ready has its own finding.
             let is_ready = config.node().status().ready && lacks().is_none();
-            let ports = if is_ready { due(config) } else { BTreeMap::new() };
+            let ports = if is_ready {
+                due(config, probed)
+            } else {
+                BTreeMap::new()
+            };
             self.0.lock().retain(|port, _| ports.contains_key(port));
             let probes = ports
                 .into_iter()
@@ -87,12 +91,12 @@ impl OwnPorts {
 }
 
 /// The ports to probe, each with [`Proof::is_main`].
-fn due(live: &LiveConfig) -> BTreeMap<Port, bool> {
+fn due(live: &LiveConfig, probed: PortsOf) -> BTreeMap<Port, bool> {
     let config = &live.effective().config;
-    let mut ports =
-        BTreeMap::from_iter(probe::of_every_member(config).map(|port| (port.local(config), false)));
+    let all = probed(config);
+    let mut ports = BTreeMap::from_iter(all.of_every_member.map(|port| (port.local(config), false)));
     if live.node().listening().borrow().is_some() {
-        for (place, port) in probe::of_leader(config).into_iter().enumerate() {
+        for (place, port) in all.of_leader.into_iter().enumerate() {
             let mut addresses = port.at_virtual_ips(config);
             if addresses.is_empty() {
                 addresses.push(port.local(config));
@@ -104,6 +108,6 @@ fn due(live: &LiveConfig) -> BTreeMap<Port, bool> {
     ports.retain(|port, _| port.address.port() != 0);
     ports
         .into_iter()
-        .map(|(port, is_main)| (port.for_own_machine(config), is_main))
+        .map(|(port, is_main)| (port.for_own_machine(&all.proxy_networks), is_main))
         .collect()
 }

@@ -5,53 +5,69 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use operator_api::config::{MemberConfig, ServiceSettings};
+use ipnet::IpNet;
+use operator_api::config::{MemberConfig, Protocol as Transport};
 use replication::Node;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{AlertDescription, ClientConfig, DigitallySignedStruct, SignatureScheme};
-use tftp_core::packet::{PROBE_MODE, PROBE_RESPONSE};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 
-/// The ports for DHCP relays (RFC 2131 §4.1), and for firmware that has an address (PXE 2.1 §2.2.4).
-const PROXY_DHCP_PORTS: [u16; 2] = [67, 4011];
 /// How much of a response is read.
 const RESPONSE_BYTES_MAX: usize = 1024;
 
 /// What clients speak on a port.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Protocol {
-    Tftp,
-    ProxyDhcp,
-    Http,
-    Store,
-    Adc,
-    /// ADC after a PROXY header, which the hub expects from its `proxyNetworks`.
-    ProxiedAdc,
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Protocol {
+    /// Its name in alarms, such as `TFTP`.
+    pub name: &'static str,
+    /// TCP or UDP.
+    pub transport: Transport,
+    /// The parts of a request that needs no credentials and changes nothing.
+    pub request: &'static [&'static str],
+    /// A part of the right response.
+    pub response: &'static str,
 }
 
 /// A client port at one address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Port {
-    pub(super) protocol: Protocol,
+pub struct Port {
+    pub(super) protocol: &'static Protocol,
     pub(super) address: SocketAddr,
     has_tls: bool,
+    is_bound: bool,
+    is_proxied: bool,
+}
+
+/// The client ports of a member, at the addresses that they listen on.
+#[derive(Debug, Default)]
+pub struct ClientPorts {
+    /// Those that the leader serves. The first has the service's main protocol.
+    pub of_leader: Vec<Port>,
+    /// The one that a member serves whether or not it leads.
+    pub of_every_member: Option<Port>,
+    /// The networks whose connections must start with a PROXY header.
+    pub proxy_networks: Vec<IpNet>,
+}
+
+/// Returns a service's ports in a configuration.
+pub type PortsOf = fn(&MemberConfig) -> ClientPorts;
+
+impl ClientPorts {
+    /// The port that every member serves at the leader's addresses too. Its number may differ between members.
+    pub(super) fn web(&self) -> Option<Port> {
+        self.of_every_member
+            .filter(|port| self.of_leader.iter().skip(1).any(|listed| listed == port))
+    }
 }
 
 impl fmt::Display for Port {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = match self.protocol {
-            Protocol::Tftp => "TFTP",
-            Protocol::ProxyDhcp => "ProxyDHCP",
-            Protocol::Http => "HTTP",
-            Protocol::Store => "key-value",
-            Protocol::Adc | Protocol::ProxiedAdc => "ADC",
-        };
-        write!(f, "{name} port at {}", self.address)
+        write!(f, "{} port at {}", self.protocol.name, self.address)
     }
 }
 
@@ -70,53 +86,24 @@ pub(super) async fn within(
     }
 }
 
-/// The ports that the leader serves, at the addresses that it listens on.
-pub(super) fn of_leader(config: &MemberConfig) -> Vec<Port> {
-    match &config.service {
-        ServiceSettings::Tftp(tftp) => {
-            let mut ports = vec![Port::new(Protocol::Tftp, tftp.listen, false)];
-            ports.extend(of_every_member(config));
-            if tftp.proxy_dhcp.is_some() && config.cache.is_none() {
-                let at = |ip, port| Port::new(Protocol::ProxyDhcp, SocketAddr::new(ip, port), false);
-                let virtual_ips = Vec::from_iter(config.leader_addresses().filter(IpAddr::is_ipv4));
-                for ip in &virtual_ips {
-                    ports.extend(PROXY_DHCP_PORTS.map(|port| at(*ip, port)));
-                }
-                if virtual_ips.is_empty() {
-                    // Without CAP_NET_RAW, port 67 then takes only broadcasts.
-                    let own = Some(tftp.listen.ip()).filter(IpAddr::is_ipv4);
-                    ports.push(at(
-                        own.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
-                        PROXY_DHCP_PORTS[1],
-                    ));
-                }
-            }
-            ports
-        }
-        ServiceSettings::Kv(kv) => vec![Port::new(Protocol::Store, kv.listen, kv.tls.is_some())],
-        ServiceSettings::Adc(adc) => vec![Port::new(Protocol::Adc, adc.listen, false)],
-    }
-}
-
-/// The port that a member serves whether or not it leads.
-pub(super) fn of_every_member(config: &MemberConfig) -> Option<Port> {
-    Some(match &config.service {
-        ServiceSettings::Tftp(tftp) => {
-            let http = tftp.http.as_ref()?;
-            Port::new(Protocol::Http, http.listen, http.tls.is_some())
-        }
-        ServiceSettings::Kv(kv) => Port::new(Protocol::Store, kv.member_listen, kv.tls.is_some()),
-        ServiceSettings::Adc(adc) => Port::new(Protocol::Adc, adc.member_listen?, false),
-    })
-}
-
 impl Port {
-    const fn new(protocol: Protocol, address: SocketAddr, has_tls: bool) -> Self {
+    /// A port with an ordinary socket.
+    #[must_use]
+    pub const fn new(protocol: &'static Protocol, address: SocketAddr, has_tls: bool) -> Self {
         Self {
             protocol,
             address,
             has_tls,
+            is_bound: true,
+            is_proxied: false,
         }
+    }
+
+    /// Marks a UDP port that the service reads without binding it.
+    #[must_use]
+    pub const fn unbound(mut self) -> Self {
+        self.is_bound = false;
+        self
     }
 
     const fn at(mut self, ip: IpAddr) -> Self {
@@ -133,7 +120,7 @@ impl Port {
             .collect()
     }
 
-    /// This port as its own machine reaches it. A pod's TFTP server responds only from the pod's address.
+    /// This port as its own machine reaches it. A pod's UDP server responds only from the pod's address.
     pub(super) fn local(self, config: &MemberConfig) -> Self {
         let of_pod = config
             .kubernetes
@@ -149,37 +136,31 @@ impl Port {
     }
 
     /// This port as it treats a client at its own address.
-    pub(super) fn for_own_machine(mut self, config: &MemberConfig) -> Self {
-        let has_address = |network: &String| {
-            network
-                .parse()
-                .is_ok_and(|network: ipnet::IpNet| network.contains(&self.address.ip()))
-        };
-        if matches!(&config.service, ServiceSettings::Adc(adc) if adc.limits.proxy_networks.iter().any(has_address))
-        {
-            self.protocol = Protocol::ProxiedAdc;
-        }
+    pub(super) fn for_own_machine(mut self, proxy_networks: &[IpNet]) -> Self {
+        self.is_proxied = proxy_networks
+            .iter()
+            .any(|network| network.contains(&self.address.ip()));
         self
     }
 
     /// Checks only that packets pass, so that a busy member is not mistaken for a firewall.
     pub(super) async fn reach(self) -> io::Result<()> {
-        match self.protocol {
-            Protocol::Tftp | Protocol::ProxyDhcp => self.send_datagram().await.map(drop),
-            _ => TcpStream::connect(self.address).await.map(drop),
+        match self.protocol.transport {
+            Transport::Udp => self.send_datagram().await.map(drop),
+            Transport::Tcp => TcpStream::connect(self.address).await.map(drop),
         }
     }
 
     /// Makes a request from the port's own machine. A refusal is an error of the kind `Other`. The caller sets the timeout.
     pub(super) async fn request(self) -> io::Result<()> {
-        let response = match self.protocol {
-            Protocol::Tftp | Protocol::ProxyDhcp => self.send_datagram().await,
-            _ => self.send_stream().await,
+        let response = match self.protocol.transport {
+            Transport::Udp => self.send_datagram().await,
+            Transport::Tcp => self.send_stream().await,
         };
         // Without a client certificate, the handshake is all the proof that a probe can get.
         let needs_certificate = rustls::Error::AlertReceived(AlertDescription::CertificateRequired);
         match response {
-            Ok(text) if text.contains(self.transcript().1) => Ok(()),
+            Ok(text) if text.contains(self.protocol.response) => Ok(()),
             Ok(text) => Err(io::Error::other(format!(
                 "it responds with `{}`",
                 base::printable(text.lines().next().unwrap_or_default())
@@ -193,24 +174,9 @@ impl Port {
         }
     }
 
-    /// The request, and a part of the right response.
-    fn transcript(self) -> (String, &'static str) {
-        let http = |line| {
-            (
-                format!("{line} HTTP/1.1\r\nHost: probe\r\nConnection: close\r\n\r\n"),
-                "HTTP/1.1 200",
-            )
-        };
-        match self.protocol {
-            // A read request (RFC 1350 §5).
-            Protocol::Tftp => (format!("\0\x01-\0{PROBE_MODE}\0"), PROBE_RESPONSE),
-            Protocol::ProxyDhcp => (PROBE_MODE.to_owned(), PROBE_RESPONSE),
-            Protocol::Http => http("OPTIONS *"),
-            // A linearizable read.
-            Protocol::Store => http("GET /readyz?exclude=group"),
-            Protocol::Adc => ("HSUP ADBASE ADTIGR\n".to_owned(), "ISUP "),
-            Protocol::ProxiedAdc => ("PROXY UNKNOWN\r\nHSUP ADBASE ADTIGR\n".to_owned(), "ISUP "),
-        }
+    fn message(self) -> String {
+        let header = if self.is_proxied { "PROXY UNKNOWN\r\n" } else { "" };
+        header.to_owned() + &self.protocol.request.concat()
     }
 
     async fn send_datagram(self) -> io::Result<String> {
@@ -220,13 +186,11 @@ impl Port {
             Ipv6Addr::UNSPECIFIED.into()
         };
         let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
-        // ProxyDHCP reads port 67 without binding it, so Linux calls it unreachable. Only a connected socket hears that.
-        if (self.protocol, self.address.port()) != (Protocol::ProxyDhcp, PROXY_DHCP_PORTS[0]) {
+        // Linux calls a port unreachable that is read without being bound. Only a connected socket hears that.
+        if self.is_bound {
             socket.connect(self.address).await?;
         }
-        socket
-            .send_to(self.transcript().0.as_bytes(), self.address)
-            .await?;
+        socket.send_to(self.message().as_bytes(), self.address).await?;
         let mut response = Vec::with_capacity(RESPONSE_BYTES_MAX);
         socket.recv_buf(&mut response).await?;
         Ok(String::from_utf8_lossy(&response).into_owned())
@@ -256,7 +220,7 @@ impl Port {
 
     async fn exchange(self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<String> {
         // If the member has closed the connection, its response says why.
-        stream.write_all(self.transcript().0.as_bytes()).await.ok();
+        stream.write_all(self.message().as_bytes()).await.ok();
         let mut response = Vec::with_capacity(RESPONSE_BYTES_MAX);
         stream.read_buf(&mut response).await?;
         Ok(String::from_utf8_lossy(&response).into_owned())

@@ -5,8 +5,8 @@ use std::time::Duration;
 use replication::Health;
 use tokio::sync::watch;
 
-use crate::config::machine::Hooks;
 use super::shell::run;
+use crate::config::machine::Hooks;
 
 /// Runs the check command again and again. The member is ineligible to lead if the first run fails, or
 /// [`CHECK_FAILURES_MAX`] runs in a row. Never returns.

@@ -8,8 +8,8 @@ use replication::edge::UpstreamLink;
 use tokio::task::JoinSet;
 use tokio::time::{Duration, sleep};
 
-use crate::group::{GroupDescription, MemberAddress};
 use crate::config::machine::Cache;
+use crate::group::{GroupDescription, MemberAddress};
 
 /// Describes the group of a member without seeds, such as one in a pod. `local` describes its groups itself.
 pub(crate) fn without_seeds(node: &Node, config: &MemberConfig, tasks: &mut JoinSet<()>) {

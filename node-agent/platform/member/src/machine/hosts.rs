@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use replication::Node;
 
-use crate::health::discovery::Discovery;
 use crate::config::machine::known_hosts::{self, KnownHosts};
+use crate::health::discovery::Discovery;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

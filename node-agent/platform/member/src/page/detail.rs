@@ -63,7 +63,7 @@ pub(super) fn write(
 }
 
 /// `title` is HTML, so special characters in it must be escaped already.
-pub(super) fn write_table(page: &mut String, title: &str, rows: &[Value], now: Now) -> fmt::Result {
+pub fn write_table(page: &mut String, title: &str, rows: &[Value], now: Now) -> fmt::Result {
     writeln!(
         page,
         "<h2>{title} <span class=\"soft\">({})</span></h2>",

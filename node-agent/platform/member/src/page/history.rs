@@ -11,7 +11,7 @@ use prometheus::proto::MetricFamily;
 
 use super::events::Events;
 use super::measures::{Measure, Reading, total};
-use super::services::{COMMON, Service};
+use super::section::{COMMON, Section};
 use super::{Member, Now, Tone, uptime};
 
 /// How far back the plots go.
@@ -30,7 +30,7 @@ const GAP: Duration = Duration::from_secs(12);
 pub(super) struct History(Mutex<Recorded>);
 
 pub(super) struct Recorded {
-    service: &'static Service,
+    service: &'static Section,
     /// The metrics at the last sample: first the plotted ones, then the counters whose increase is an event.
     last: Option<(Duration, Vec<Option<Reading>>)>,
     samples: VecDeque<Sample>,
@@ -44,7 +44,7 @@ struct Sample {
 }
 
 impl History {
-    pub(super) fn new(service: &'static Service) -> Self {
+    pub(super) fn new(service: &'static Section) -> Self {
         Self(Mutex::new(Recorded {
             service,
             last: None,
@@ -201,7 +201,7 @@ fn close(area: &mut String, last: &mut Option<Duration>) {
 mod tests {
     use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGauge, Opts, Registry};
 
-    use super::super::services::KV;
+    use super::super::tests::STORE;
     use super::*;
 
     /// The HTML of the plot with this title.
@@ -224,7 +224,7 @@ mod tests {
         registry.register(Box::new(requests.clone())).unwrap();
         registry.register(Box::new(seconds.clone())).unwrap();
         registry.register(Box::new(stored.clone())).unwrap();
-        let history = History::new(&KV);
+        let history = History::new(&STORE);
         let mut kept = history.kept();
         let mut sample = |second, ok, refused| {
             requests.with_label_values(&["set", "ok"]).inc_by(ok);
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_and_old_values_leave_the_plot() {
-        let history = History::new(&KV);
+        let history = History::new(&STORE);
         let mut kept = history.kept();
         for second in 0..2000 {
             kept.sample(Duration::from_secs(second * 5), &[]);

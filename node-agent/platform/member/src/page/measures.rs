@@ -7,14 +7,17 @@ use prometheus::proto::{Metric, MetricFamily, MetricType};
 use super::text::Unit;
 
 /// One plotted value.
-pub(super) struct Measure {
-    pub(super) title: &'static str,
-    pub(super) unit: Unit,
-    pub(super) source: Source,
+pub struct Measure {
+    /// The plot's heading.
+    pub title: &'static str,
+    /// The unit of its values.
+    pub unit: Unit,
+    /// Where they come from.
+    pub source: Source,
 }
 
 /// How a plotted value is computed from the named metric. Several series are summed.
-pub(super) enum Source {
+pub enum Source {
     /// The current value of a gauge.
     Present(&'static str),
     /// How much a counter grows in a second.

@@ -1,10 +1,52 @@
-use operator_api::Role;
 use operator_api::admin::{GroupMember, MemberDetail, ProcessUse};
+use operator_api::{Role, ServiceKind};
 use replication::{EntrySummary, NodeStatus};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::*;
+
+/// A section like that of the key-value store.
+pub(super) const STORE: Section = Section {
+    list: "Store",
+    measures: &[
+        Measure {
+            title: "Requests",
+            unit: Unit::PerSecond,
+            source: Source::Rate("quorate_kv_requests_total"),
+        },
+        Measure {
+            title: "Time for a put, mean",
+            unit: Unit::Seconds,
+            source: Source::Mean("quorate_kv_request_seconds", "set"),
+        },
+        Measure {
+            title: "Stored",
+            unit: Unit::Bytes,
+            source: Source::Present("quorate_kv_storage_bytes"),
+        },
+    ],
+    counted: &[
+        counted("quorate_kv_requests_total", "refused", "request refused"),
+        counted(
+            "quorate_kv_requests_total",
+            "timeout",
+            "request timed out: no quorum",
+        ),
+        counted(
+            "quorate_kv_requests_total",
+            "unknown",
+            "request whose outcome is not known",
+        ),
+        counted(
+            "quorate_kv_requests_total",
+            "remembered",
+            "offline write queued until there is a quorum",
+        ),
+    ],
+    shows_names: |detail| detail["access"]["tokens"].is_null(),
+    private: &["journalTail"],
+};
 
 const EVIL: &str = "<script>alert('x')</script>\"&\u{202e}";
 
@@ -70,9 +112,19 @@ fn html(status: &MemberStatus) -> String {
 }
 
 fn html_with(status: &MemberStatus, responses: &BTreeMap<NodeId, PeerStatus>, log: &[RecentEntry]) -> String {
-    let history = History::new(service(status.service));
+    const TRANSFERS: Section = Section {
+        list: "Running transfers",
+        ..Section::PLAIN
+    };
+    let section = if status.service == ServiceKind::Kv {
+        &STORE
+    } else {
+        &TRANSFERS
+    };
+    let history = History::new(section);
     let shown = PageData {
-        devices: None,
+        section,
+        parts: &Parts::default(),
         version: "0.1.0",
         status,
         responses,
@@ -124,7 +176,7 @@ fn everything_from_outside_is_escaped() {
         alarm: Some(EVIL.to_owned()),
         ..NodeStatus::default()
     };
-    let kept = History::new(&services::TFTP);
+    let kept = History::new(&Section::PLAIN);
     kept.kept().events.look(Duration::ZERO, &started);
     kept.kept().events.write(&mut history, Now::read()).unwrap();
     assert!(!history.contains("<script"), "{history}");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Untrusted text, escaped for use between tags and in a quoted attribute (HTML Living Standard, 13.3
 /// `escape a string`).
-pub(super) struct Text<'a>(pub(super) &'a str);
+pub struct Text<'a>(pub &'a str);
 
 impl Display for Text<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -53,7 +53,7 @@ pub(super) fn span(time: Duration) -> String {
 }
 
 /// How long ago something was: `now`, `3 min ago`.
-pub(super) fn ago(time: Duration) -> String {
+pub fn ago(time: Duration) -> String {
     match time.as_secs() {
         0 => "now".to_owned(),
         _ => format!("{} ago", span(time)),
@@ -72,8 +72,9 @@ pub(super) fn time_of_day(unix_ms: u64) -> String {
 }
 
 /// What a measured value is counted in.
+#[expect(missing_docs, reason = "the names say it")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unit {
+pub enum Unit {
     Number,
     PerSecond,
     Bytes,

@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
+use super::read_only::LastMember;
 use crate::config::machine::Hooks;
 use crate::config::{Effective, LiveConfig};
-use super::read_only::LastMember;
 use crate::machine::commands::{HOOK_TIMEOUT, run_hooks};
 
 /// Drops root privileges in a pod. A pod with a virtual IP starts as root to get its capabilities.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use keys::rotation::{self, Surroundings};
 use operator_api::config::Deployment;
 use prometheus::Registry;
 use replication::Node;
@@ -11,21 +12,20 @@ use replication::edge::UpstreamLink;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
-use keys::rotation::{self, Surroundings};
 
+use super::addresses::VirtualIps;
+use super::config_changes;
+use super::continuous_backup::ContinuousTask;
+use super::read_only::LastMember;
 use crate::config::machine::Machine;
 use crate::config::{LiveConfig, Part, Reconfigure, Setup};
 use crate::health::discovery::Discovery;
 use crate::health::{Backups, Lacks, Monitor, Observed};
 use crate::kubernetes::{Route, Routing};
-use crate::telemetry::Certificates;
-use super::addresses::VirtualIps;
-use super::config_changes;
-use super::continuous_backup::ContinuousTask;
-use super::read_only::LastMember;
 use crate::machine::describe;
 use crate::run::memory;
-use crate::service::Started;
+use crate::service::{Started, agent};
+use crate::telemetry::Certificates;
 
 /// Dependencies of [`BackgroundTasks`].
 pub(super) struct Start<'a> {
@@ -47,6 +47,7 @@ pub(super) struct Parts {
     live: LiveConfig,
     reconfigure: Reconfigure,
     lacks: Lacks,
+    probed: crate::health::PortsOf,
     upstream: Option<(UpstreamLink, crate::health::Stall)>,
     contents: Option<Arc<dyn backup::ContentSource>>,
 }
@@ -58,6 +59,7 @@ impl Parts {
             live: started.config.clone(),
             reconfigure: started.reconfigure.clone(),
             lacks: started.lacks.clone(),
+            probed: started.probed,
             upstream: started.upstream.clone(),
             contents: started.contents.clone(),
         }
@@ -88,6 +90,7 @@ impl BackgroundTasks {
                 node: node.clone(),
                 config: live.clone(),
                 lacks: lacks.clone(),
+                probed: start.started.probed,
                 discovery: discovery.clone(),
                 is_witness: part == Part::Witness,
                 read_only: start.read_only.subscribe(),
@@ -123,11 +126,8 @@ impl BackgroundTasks {
             tasks.spawn(config_changes::follow(live.clone(), monitor.clone(), seeds));
         }
         if let Some((upstream, stall)) = start.started.upstream {
-            tasks.spawn(crate::health::check_in(
-                live.clone(),
-                lacks,
-                (upstream.clone(), stall),
-            ));
+            let (probes, link) = ((lacks, start.started.probed), (upstream.clone(), stall));
+            tasks.spawn(crate::health::check_in(live.clone(), probes, link));
             let cache = node.clone();
             tasks.spawn(async move { match cache.copy_config(&upstream).await {} });
         }
@@ -221,7 +221,7 @@ const ROUTE_SETTLES: Duration = Duration::from_millis(1500);
 fn build() -> String {
     let binary = std::fs::metadata("/proc/self/exe").ok();
     let size = binary
-        .filter(|_| env!("BUILD_COMMIT") == "unknown")
+        .filter(|_| agent().commit == "unknown")
         .map_or(0, |binary| binary.len());
-    format!("{} {size}", env!("BUILD_VERSION"))
+    format!("{} {size}", agent().version)
 }

@@ -8,7 +8,6 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use net::address::Addresses;
-use operator_api::config::ServiceSettings;
 use replication::Node;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -136,8 +135,7 @@ impl LastMember {
     /// The virtual IPs, if this member may serve at them without a quorum.
     fn addresses(&self) -> Option<Addresses> {
         let (config, health) = (&self.config.effective().config, self.node.health());
-        let is_enabled =
-            matches!(&config.service, ServiceSettings::Tftp(tftp) if tftp.limits.serve_without_quorum);
+        let is_enabled = config.service.serves_without_quorum();
         let addresses = crate::config::virtual_ips(config).ok()?;
         addresses.filter(|_| is_enabled && !health.is_ineligible() && !health.is_down())
     }

@@ -7,8 +7,8 @@ use base::blocking;
 use operator_api::MemberConfig;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::config::machine::Machine;
 use super::Args;
+use crate::config::machine::Machine;
 use crate::service::Started;
 
 const HEALTH_PART: &str = "reload";

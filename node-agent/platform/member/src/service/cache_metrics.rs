@@ -7,13 +7,13 @@ use prometheus::proto::MetricFamily;
 use prometheus::{IntGauge, Registry};
 
 /// An edge cache's state.
-pub(super) struct CacheState {
+pub struct CacheState {
     /// For how long the group has been unreachable; `None` while it is reachable.
-    pub(super) disconnected_for: Option<Duration>,
+    pub disconnected_for: Option<Duration>,
     /// Bytes that the cache has yet to fetch; 0 if it cannot know.
-    pub(super) missing_bytes: u64,
+    pub missing_bytes: u64,
     /// Number of files that do not fit into the budget. A cache of keys knows only whether there are any, and says 1.
-    pub(super) without_room: usize,
+    pub without_room: usize,
 }
 
 struct CacheMetrics<F> {
@@ -22,7 +22,7 @@ struct CacheMetrics<F> {
 }
 
 /// Registers the metrics of the cache whose state `state` returns.
-pub(super) fn register(
+pub fn register(
     registry: &Registry,
     state: impl Fn() -> CacheState + Send + Sync + 'static,
 ) -> prometheus::Result<()> {

@@ -1,90 +1,66 @@
-//! Each service's command-line options, and the configuration that they produce for a member.
-//!
-//! These use only the types of the API crate, so they are compiled for all services, whatever the cargo features are.
-
-mod adc;
-mod kv;
-mod tftp;
+//! A service's flags under `quorate-agent local`, and the configuration that they produce for a member.
 
 use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use admin_client::leader::Leader;
 use anyhow::{Context, anyhow};
-use operator_api::config::{ServiceKind, ServiceSettings};
+use clap::{ArgMatches, Command};
+use futures::future::BoxFuture;
+use operator_api::config::{Listeners, ServiceKind, ServiceSettings};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::config::service::Listeners;
+use crate::config::service::configure;
 
-/// Generates the items that dispatch on the service.
-macro_rules! services {
-    ($($service:ident in $file:ident;)+) => {
-        /// The service-specific options of `quorate-agent local`.
-        #[derive(Debug, clap::Args)]
-        // clap names an argument group after its type, and each service also has a type `LocalArgs`.
-        #[group(skip)]
-        pub(crate) struct LocalArgs {
-            $(
-                #[command(flatten)]
-                $file: $file::LocalArgs,
-            )+
-        }
+/// How a service runs under `quorate-agent local`. The defaults suit one without flags.
+pub trait Local: Sync {
+    /// Adds its flags.
+    fn add_flags(&self, command: Command) -> Command {
+        command
+    }
 
-        impl LocalArgs {
-            /// The options of one service.
-            pub(crate) fn of(&self, service: ServiceKind) -> &dyn LocalOptions {
-                match service {
-                    $(ServiceKind::$service => &self.$file,)+
-                }
-            }
-        }
-
-        /// Builds the service configuration of a member of a local group.
-        pub(crate) fn local_config(
-            service: ServiceKind,
-            member: &LocalMember<'_>,
-        ) -> anyhow::Result<ServiceSettings> {
-            match service {
-                $(ServiceKind::$service => $file::local_config(member),)+
-            }
-        }
-
-
-        /// A hint on how to try the service at `address`. `keyprint` is the fingerprint of the server's certificate, if
-        /// clients pin it.
-        pub(crate) fn try_it(service: ServiceKind, address: SocketAddr, keyprint: Option<&str>) -> String {
-            match service {
-                $(ServiceKind::$service => $file::try_it(address, keyprint),)+
-            }
-        }
-    };
-}
-
-services! {
-    Tftp in tftp;
-    Kv in kv;
-    Adc in adc;
-}
-
-/// The interface between `quorate-agent local` and one service's command-line options.
-pub(crate) trait LocalOptions {
-    /// Returns the options that were given, in the form in which the group's directory saves them.
-    fn choose(&self) -> anyhow::Result<ServiceOptions>;
+    /// Returns the flags that were given, in the form in which the group's directory saves them.
+    fn choose(&self, _flags: &ArgMatches) -> anyhow::Result<ServiceOptions> {
+        Ok(ServiceOptions::default())
+    }
 
     /// The flag that changes the port of `address`, for error messages.
-    fn port_option(&self, address: SocketAddr) -> &'static str;
+    fn port_option(&self, _address: SocketAddr) -> &'static str {
+        "the service's flags"
+    }
+
+    /// Builds the service's part of one member's configuration.
+    fn config(&self, kind: ServiceKind, member: &LocalMember<'_>) -> anyhow::Result<ServiceSettings> {
+        configure(kind, &member.listeners(), Map::new())
+    }
+
+    /// A hint on how to try the service at `address`. `details` are the service's parts of the members' statuses.
+    fn try_it(&self, address: SocketAddr, _details: &[&Value]) -> String {
+        format!("connect to {address}")
+    }
 
     /// The directory to import into the group at this start, if any.
-    fn root(&self) -> Option<&Path> {
+    fn root(&self, _flags: &ArgMatches) -> Option<PathBuf> {
         None
+    }
+
+    /// Imports that directory. Returns a summary for the user.
+    fn import(&self, _leader: Leader, _root: PathBuf) -> BoxFuture<'static, anyhow::Result<String>> {
+        Box::pin(async { Err(anyhow!("the service has no files")) })
     }
 }
 
+/// A service without flags.
+pub(super) struct Plain;
+
+impl Local for Plain {}
+
 /// The values of a service's command-line options. `None` means the default.
 #[derive(Debug, Default)]
-pub(crate) struct ServiceOptions {
+pub struct ServiceOptions {
     /// The address where the leader serves clients.
     pub ip: Option<IpAddr>,
     /// The port where the leader serves clients.
@@ -95,7 +71,7 @@ pub(crate) struct ServiceOptions {
 
 impl ServiceOptions {
     /// Sets the service-specific options.
-    fn with<T: Serialize>(self, own: &T) -> anyhow::Result<Self> {
+    pub fn with<T: Serialize>(self, own: &T) -> anyhow::Result<Self> {
         match serde_json::to_value(own)? {
             Value::Object(own) => Ok(Self { own, ..self }),
             other => Err(anyhow!(
@@ -118,12 +94,13 @@ pub struct LocalMember<'a> {
     pub chosen: &'a Map<String, Value>,
     /// A directory to serve as a file source, if any.
     pub root: Option<&'a Path>,
-    /// The file with the key that encrypts the hub's passwords. All members use the same key.
+    /// The file with the key that encrypts users' passwords. All members use the same key.
     pub password_key_file: &'a Path,
 }
 
 impl LocalMember<'_> {
-    pub(crate) const fn listeners(&self) -> Listeners<'_> {
+    /// The addresses and files of its machine.
+    pub const fn listeners(&self) -> Listeners<'_> {
         Listeners {
             leader: self.leader,
             own: self.own,
@@ -132,17 +109,17 @@ impl LocalMember<'_> {
     }
 
     /// Deserializes the service-specific options.
-    fn chosen<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
+    pub fn chosen<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
         serde_json::from_value(Value::Object(self.chosen.clone())).context("in the options saved in --dir")
     }
 }
 
 /// Reads a file of options. A repeated key is only a warning, because the group may have run from this file before.
-fn read_options<T>(file: &Path, check: fn(Value) -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub fn read_options<T>(file: &Path, check: fn(Value) -> anyhow::Result<T>) -> anyhow::Result<T> {
     let parsed = crate::config::file::open(file)?;
     if let Some(repeated) = &parsed.repeated {
         writeln!(
-            cli::output::stderr(),
+            std::io::stderr(),
             "warning: {repeated}, so only its last value is in force"
         )?;
     }
@@ -150,7 +127,7 @@ fn read_options<T>(file: &Path, check: fn(Value) -> anyhow::Result<T>) -> anyhow
 }
 
 /// Makes the paths in these fields absolute, because the next start may have another working directory.
-fn make_absolute(options: &mut Value, fields: &[&str]) -> std::io::Result<()> {
+pub fn make_absolute(options: &mut Value, fields: &[&str]) -> std::io::Result<()> {
     for field in fields {
         if let Some(Value::String(path)) = options.pointer_mut(field) {
             *path = std::path::absolute(&*path)?.to_string_lossy().into_owned();

@@ -61,7 +61,7 @@ fn served(effective: &Effective) -> Vec<ServedCertificate> {
         .map(|(to, file)| ServedCertificate {
             to,
             file,
-            is_needed: to == "clients" && config.service.kind() == operator_api::ServiceKind::Kv,
+            is_needed: to == "clients" && config.service.kind().has_client_ca(),
         })
         .collect()
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::contract::config::{ConfigHistory, ConfigVersion};
-use crate::contract::recoverable::{Credentials, Recoverable, StateChange};
+use crate::contract::recoverable::{Credentials, FileContent, Recoverable, StateChange};
 use crate::contract::state::{Frozen, LogTime, RestoreError, State};
 use crate::storage::backup::{Backup, BackupHeader, TakenBackup};
 use crate::storage::facts::Stamp;
@@ -228,11 +228,6 @@ impl Replay {
         (&*self.state as &dyn Any).downcast_ref()
     }
 
-    /// Like [`Replay::state()`], for a change that no command makes.
-    pub fn state_mut<S: State>(&mut self) -> Option<&mut S> {
-        (&mut *self.state as &mut dyn Any).downcast_mut()
-    }
-
     /// Replaces the group's configuration.
     pub fn set_config(&mut self, versions: Vec<ConfigVersion>) {
         self.config = ConfigHistory::new(versions, &[]);
@@ -248,6 +243,75 @@ impl Replay {
     #[must_use]
     pub fn credentials(&self) -> Credentials {
         self.state.access()
+    }
+
+    /// See [`Recoverable::requires_login`].
+    #[must_use]
+    pub fn requires_login(&self) -> bool {
+        self.state.is_closed()
+    }
+
+    /// See [`Recoverable::carry_over`].
+    #[must_use]
+    pub fn accounts(&self) -> Accounts {
+        Accounts {
+            carry_over: self.state.accounts(),
+            secrets: self.header.secret.clone(),
+        }
+    }
+
+    /// Replaces this state's credentials by those of a later one.
+    ///
+    /// # Errors
+    /// When they belong to another service, or would lock every client out.
+    pub fn set_accounts(&mut self, latest: &Accounts) -> Result<(), String> {
+        let Some(carry_over) = &latest.carry_over else {
+            return Ok(());
+        };
+        for command in carry_over(&mut *self.state)? {
+            self.amend(command).map_err(|error| error.to_string())?;
+        }
+        for secret in latest.secrets.iter().flat_map(|secrets| secrets.split(',')) {
+            self.add_secret(secret);
+        }
+        Ok(())
+    }
+
+    /// See [`Recoverable::passwords`].
+    ///
+    /// # Errors
+    /// As [`Recoverable::decrypted`].
+    pub fn passwords(&self) -> Result<Credentials, String> {
+        let plain = self.state.plain(self.header.secret.as_deref())?;
+        Ok(plain.map(|state| state.plain_passwords()).unwrap_or_default())
+    }
+
+    /// Like [`Replay::freeze`], with bytes that do not depend on the key of the passwords. They are only for comparisons.
+    ///
+    /// # Errors
+    /// As [`Recoverable::decrypted`].
+    pub fn freeze_decrypted(&self) -> Result<Frozen, String> {
+        let plain = self.state.plain(self.header.secret.as_deref())?;
+        Ok(plain.as_ref().unwrap_or(&self.state).frozen())
+    }
+
+    /// See [`Recoverable::contents`].
+    #[must_use]
+    pub fn contents(&self) -> Vec<FileContent> {
+        self.state.files()
+    }
+
+    /// Removes a file, and returns whether the state had it.
+    ///
+    /// # Errors
+    /// As [`Recoverable::removal_of`].
+    pub fn remove_file(&mut self, path: &str) -> Result<bool, String> {
+        let Some(command) = self.state.removal(path)? else {
+            return Ok(false);
+        };
+        self.amend(command)
+            .map(|()| true)
+            .map_err(|error| error.to_string())
     }
 
     /// See [`State::freeze`].
@@ -270,6 +334,21 @@ impl Replay {
     }
 }
 
+/// The credentials of a state, for [`Replay::set_accounts`].
+pub struct Accounts {
+    carry_over: Option<AnyCarryOver>,
+    /// The keys of its passwords, separated by commas.
+    secrets: Option<String>,
+}
+
+type AnyCarryOver = Box<dyn Fn(&mut dyn Any) -> Result<Vec<Bytes>, String> + Send + Sync>;
+
+fn encoded(command: &impl Serialize) -> Result<Bytes, String> {
+    postcard::to_allocvec(command)
+        .map(Bytes::from)
+        .map_err(|error| error.to_string())
+}
+
 /// A [`Recoverable`] without its type, so that a replay's callers are compiled once for all services.
 trait AnyState: Any + Send + Sync {
     fn replay(
@@ -281,6 +360,12 @@ trait AnyState: Any + Send + Sync {
     fn revision(&self) -> Option<u64>;
     fn access(&self) -> Credentials;
     fn frozen(&self) -> Frozen;
+    fn is_closed(&self) -> bool;
+    fn accounts(&self) -> Option<AnyCarryOver>;
+    fn plain(&self, secrets: Option<&str>) -> Result<Option<Box<dyn AnyState>>, String>;
+    fn plain_passwords(&self) -> Credentials;
+    fn files(&self) -> Vec<FileContent>;
+    fn removal(&self, path: &str) -> Result<Option<Bytes>, String>;
 }
 
 impl<S: Recoverable> AnyState for S {
@@ -312,5 +397,35 @@ impl<S: Recoverable> AnyState for S {
 
     fn frozen(&self) -> Frozen {
         self.freeze()
+    }
+
+    fn is_closed(&self) -> bool {
+        self.requires_login()
+    }
+
+    fn accounts(&self) -> Option<AnyCarryOver> {
+        let carry_over = self.carry_over()?;
+        Some(Box::new(move |earlier: &mut dyn Any| {
+            let earlier = earlier
+                .downcast_mut()
+                .ok_or("the moment belongs to another service")?;
+            carry_over(earlier)?.iter().map(encoded).collect()
+        }))
+    }
+
+    fn plain(&self, secrets: Option<&str>) -> Result<Option<Box<dyn AnyState>>, String> {
+        Ok(self.decrypted(secrets)?.map(|state| Box::new(state) as _))
+    }
+
+    fn plain_passwords(&self) -> Credentials {
+        self.passwords()
+    }
+
+    fn files(&self) -> Vec<FileContent> {
+        self.contents()
+    }
+
+    fn removal(&self, path: &str) -> Result<Option<Bytes>, String> {
+        self.removal_of(path)?.as_ref().map(encoded).transpose()
     }
 }

@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 pub use alias::{swap_shared_sids, swap_sids};
-pub use fields::tag;
+pub(crate) use fields::tag;
 pub use fields::{Tag, feature_list, fields, is_hubs_to_say, without_tags};
 pub use identity::{
     Cid, NickError, ParseIdError, Pid, SALT_BYTES, Salt, Sid, SidBlock, check_nick, fold_nick, is_invisible,

@@ -17,7 +17,7 @@ mod nat;
 mod normal;
 mod policy;
 mod refusal;
-pub(crate) mod screening;
+pub mod screening;
 #[cfg(test)]
 mod tests;
 

@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use crate::state::SealedPassword;
@@ -46,6 +47,25 @@ fn cipher(key: &[u8; KEY_BYTES]) -> LessSafeKey {
 pub struct SealBroken;
 
 impl Vault {
+    /// A vault with the keys in a backup's header, which are separated by commas.
+    ///
+    /// # Errors
+    /// When one of them is no key.
+    pub fn of_backup(secrets: &str) -> Result<Self, &'static str> {
+        let keys = secrets
+            .split(',')
+            .map(|text| HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok());
+        let keys: Vec<_> = keys
+            .collect::<Option<_>>()
+            .ok_or("the key of its passwords does not have 64 hexadecimal digits")?;
+        let keys = VaultKeys {
+            current: keys[0],
+            others: keys[1..].into(),
+            is_locked: false,
+        };
+        Ok(Self::with_keys(move || keys.clone()))
+    }
+
     /// A vault with that key.
     #[must_use]
     pub fn new(key: &[u8; KEY_BYTES]) -> Self {
@@ -63,6 +83,7 @@ impl Vault {
         Self(Box::new(keys))
     }
 
+    /// The keys in force.
     pub fn keys(&self) -> VaultKeys {
         self.0()
     }

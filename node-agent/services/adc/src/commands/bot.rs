@@ -6,10 +6,10 @@ use adc_core::message::fold_nick;
 use admin_client::AdminClient;
 use admin_client::leader::Leader;
 use anyhow::{Context as _, ensure};
+use cli::{table, tokens};
 use operator_api::admin::hub::{HubBot, HubDone};
 use operator_api::admin::tokens::TokenScope;
 use sha2::{Digest as _, Sha256};
-use cli::{table, tokens};
 
 /// Maximum characters of a nick in a token's name, which may have 63.
 const NAME_PART_CHARS_MAX: usize = 40;

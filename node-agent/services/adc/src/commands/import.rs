@@ -15,9 +15,9 @@ use adc_core::session::bot::ban_target;
 use admin_client::ClientError;
 use admin_client::leader::Leader;
 use anyhow::{Context as _, ensure};
+use cli::output;
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::admin::hub::{HubAccount, HubBan, HubImport, HubOrder};
-use cli::output;
 
 use found::Found;
 

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use adc_core::state::{AdcState, SealedPassword};
-use adc_core::vault::{Vault, VaultKeys};
-use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+use adc_core::state::AdcState;
+use adc_core::vault::Vault;
+use data_encoding::HEXLOWER;
 use replication::{Frozen, State as _};
 
 /// Re-encrypts a hub's passwords for a backup, and on restore.
@@ -21,42 +21,9 @@ impl BackupKey {
     pub const fn new(vault: Option<Arc<Vault>>) -> Self {
         Self { vault }
     }
-
-    /// A copy of a backup's state with plaintexts in place of all ciphertexts, only for comparing two states. A password
-    /// that `secrets` cannot decrypt is empty.
-    ///
-    /// # Errors
-    /// When `secrets` is no list of keys.
-    pub fn decrypted(state: &AdcState, secrets: Option<&str>) -> Result<AdcState, String> {
-        let mut state = AdcState::restore(&state.snapshot()).map_err(|error| error.to_string())?;
-        if let Some(vault) = secrets.map(vault_of).transpose()? {
-            state.reseal_some(|name, sealed| {
-                Some(SealedPassword(
-                    vault.open(name, sealed).unwrap_or_default().into(),
-                ))
-            });
-        }
-        Ok(state)
-    }
 }
 
 const UNDECRYPTABLE: &str = "this member cannot decrypt the passwords: give it the secret or passwordKeyFile that they were stored with";
-
-/// A vault with the keys in a backup's header, which are separated by commas.
-fn vault_of(secrets: &str) -> Result<Vault, &'static str> {
-    let keys = secrets
-        .split(',')
-        .map(|text| HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok());
-    let keys: Vec<_> = keys
-        .collect::<Option<_>>()
-        .ok_or("the key of its passwords does not have 64 hexadecimal digits")?;
-    let keys = VaultKeys {
-        current: keys[0],
-        others: keys[1..].into(),
-        is_locked: false,
-    };
-    Ok(Vault::with_keys(move || keys.clone()))
-}
 
 /// Moves what `from` can decrypt to the key of `to`. Returns the number of accounts whose passwords it cannot.
 fn reseal(state: &mut AdcState, from: &Vault, to: &Vault) -> usize {
@@ -127,7 +94,7 @@ impl replication::BackupHook for BackupKey {
         };
         let old = match secret {
             None => Vault::new(&own.keys().current),
-            Some(secrets) => vault_of(secrets)?,
+            Some(secrets) => Vault::of_backup(secrets)?,
         };
         match (reseal(&mut state, &old, own), secret) {
             (0, _) => {}

@@ -1,7 +1,8 @@
 //! The store's part of point-in-time recovery.
 
-use replication::{Credentials, LogTime, Recoverable, State, StateChange};
+use replication::{CarryOver, Credentials, LogTime, Recoverable, State, StateChange};
 
+use crate::auth::ROOT;
 use crate::{Command, KvState};
 
 impl KvState {
@@ -41,6 +42,28 @@ impl Recoverable for KvState {
                 self.apply_request(at, request);
             }
         }
+    }
+
+    fn requires_login(&self) -> bool {
+        self.auth.is_enabled
+    }
+
+    /// A store that required authentication keeps requiring it.
+    fn carry_over(&self) -> Option<CarryOver<Self>> {
+        let latest = self.auth.clone();
+        Some(Box::new(move |earlier| {
+            let mut auth = (*latest).clone();
+            auth.is_enabled |= earlier.auth.is_enabled;
+            if auth.is_enabled && !auth.is_root(ROOT) {
+                return Err(
+                    "this moment requires authentication, and the latest users include no `root`".to_owned(),
+                );
+            }
+            if auth != *earlier.auth {
+                *earlier = std::mem::take(earlier).with_auth(auth);
+            }
+            Ok(Vec::new())
+        }))
     }
 
     fn credentials(&self) -> Credentials {

@@ -91,7 +91,7 @@ impl Field {
 pub fn read<M: Message>(mut json: &[u8]) -> Result<M, serde_json::Error> {
     let protobuf = to_protobuf(M::fields(), &mut json)?.unwrap_or_default();
     // Decode from `Bytes`, so that the message's byte fields share the buffer.
-    M::decode(prost::bytes::Bytes::from(protobuf)).map_err(serde_json::Error::custom)
+    M::decode(bytes::Bytes::from(protobuf)).map_err(serde_json::Error::custom)
 }
 
 /// Writes a message.

@@ -7,12 +7,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use backup::{Expiry, Part};
+use backup::Part;
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine as _};
+use cli::copy_back::{Action, CopyArgs, Tally};
 use futures::{StreamExt, TryStreamExt, stream};
 use kv_client::{CallOptions, Client};
+use kv_core::{KvState, Span};
 use serde_json::{Value, json};
-use cli::copy_back::{Action, CopyArgs, Tally};
+
+/// When an archived key was to expire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Expiry {
+    /// It was permanent.
+    Never,
+    /// By its own TTL, at this time in milliseconds since the Unix epoch.
+    At(u64),
+    /// With a lease.
+    Lease,
+}
 
 /// A key, then and now.
 #[derive(Default)]
@@ -28,7 +40,7 @@ pub(super) async fn run(client: &Client, args: &CopyArgs) -> anyhow::Result<()> 
     let mut keys = list(client, args)
         .await
         .context("listing the keys; nothing was changed")?;
-    for (key, value, expiry) in part.keys()? {
+    for (key, value, expiry) in archived_keys(&part)? {
         keys.entry(key.to_vec()).or_default().archived = Some((value, expiry));
     }
     ensure!(!keys.is_empty(), "no key matches, at that moment or now");
@@ -45,6 +57,24 @@ pub(super) async fn run(client: &Client, args: &CopyArgs) -> anyhow::Result<()> 
         tally.add(name, outcome)?;
     }
     tally.conclude()
+}
+
+/// Each selected key of the archived moment with its value and its expiry, in key order.
+fn archived_keys(part: &Part) -> anyhow::Result<impl Iterator<Item = (&[u8], &[u8], Expiry)>> {
+    let (replay, names) = (part.replay(), part.names());
+    let state: &KvState = replay
+        .state()
+        .context("the archive belongs to no key-value store")?;
+    let pairs = state.scan(&Span::of_prefix(names.prefix().as_bytes()));
+    let pairs = pairs.filter(|pair| names.matches(&String::from_utf8_lossy(pair.key())));
+    Ok(pairs.map(|pair| {
+        let expiry = match state.ends(&**pair.key()) {
+            _ if state.is_leased(pair.key()) => Expiry::Lease,
+            Some(log_ms) => Expiry::At(log_ms.saturating_add_signed(replay.wall_offset_ms())),
+            None => Expiry::Never,
+        };
+        (&**pair.key(), pair.value().as_ref(), expiry)
+    }))
 }
 
 /// The selected keys that the store has now.

@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use base::printable;
-use kv_client::{Error, Subscription, Watch};
 use cli::table::last_column;
+use kv_client::{Error, Subscription, Watch};
 
 /// Prints one line for each change.
 pub(super) async fn changes(mut watch: Watch, count: Option<u64>, json: bool) -> anyhow::Result<ExitCode> {

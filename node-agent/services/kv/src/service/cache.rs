@@ -5,13 +5,13 @@ use std::sync::Arc;
 use kv_core::KvState;
 use kv_server::{KvCacheLink, KvCacheOptions};
 use member::config::machine;
+use member::service::Started;
+use member::service::cache_metrics::{self, CacheState};
 use operator_api::MemberConfig;
 use prometheus::Registry;
 use replication::edge::UpstreamLink;
 use replication::{Node, Replica};
 use serde_json::Value;
-use member::service::Started;
-use member::service::cache_metrics::{self, CacheState};
 
 /// Makes this process an edge cache of the configured group.
 pub(super) async fn follow(

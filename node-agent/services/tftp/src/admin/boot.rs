@@ -12,7 +12,11 @@ use std::net::Ipv4Addr;
 use admin_client::endpoints;
 use bytes::Bytes;
 use member::admin::{Call, ErrorResponse, Handlers, Outcome, Reader, StatusCode};
-use operator_api::admin::boot::{BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited, EditsOnTerms, Marked, OnTerms, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary, Selection};
+use operator_api::admin::boot::{
+    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited,
+    EditsOnTerms, Marked, OnTerms, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary,
+    Selection,
+};
 use tftp_core::state::TftpState;
 use tftp_server::boot::inventory::{Change, Declared, DeviceName, Edited, Profile, Refusal, Start};
 use tftp_server::boot::{Boot, DEVICES, Device, Identity, Mac, PROFILES, ProfileName};
@@ -22,8 +26,8 @@ use tftp_server::rules::template::TemplateRequest;
 use tftp_server::rules::templates::TRIAL_TIME_MAX;
 use tokio::time::Instant;
 
-use crate::routes::FileError;
 use super::{Adapter, checked, propose_error, put_error};
+use crate::routes::FileError;
 pub(super) use declared::Fetches;
 use input::invalid;
 use output::Stages;
@@ -214,7 +218,9 @@ impl Adapter {
         Ok(devices.map(|device| shown(device, call.reader)).collect())
     }
 
-    pub(super) async fn overview(&self, limit: usize) -> Result<Vec<BootDevice>, FileError> {
+    /// At most `limit` boot devices from this member's state, for the status page: failed ones, pending installations, and
+    /// then the latest boots.
+    pub(crate) async fn overview(&self, limit: usize) -> Result<Vec<BootDevice>, FileError> {
         let stages = self.stages().await?;
         Ok(self
             .replica

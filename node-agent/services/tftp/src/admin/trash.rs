@@ -5,9 +5,9 @@ use member::admin::{Call, ErrorResponse, Handlers, Outcome, StatusCode};
 use operator_api::admin::trash::{TrashQuery, TrashSelection, TrashedFile, Undeleted, VERSIONS_MAX};
 use tftp_core::state::TftpState;
 
+use super::{Adapter, propose_error, put_error};
 use crate::routes::FileError;
 use crate::sources::DecisionError;
-use super::{Adapter, propose_error, put_error};
 
 impl Adapter {
     /// An edge cache has no trash and no sources, so each of these handlers refuses the request there.

@@ -13,11 +13,11 @@ use std::path::PathBuf;
 
 use admin_client::leader::Leader;
 use anyhow::{bail, ensure};
+use cli::output;
 use operator_api::admin::boot::{AttachedFile, BootProfile, Marked};
 use sha2::{Digest as _, Sha256};
 use tftp_server::boot::ProfileName;
 use tftp_server::boot::inventory::{DeviceName, PROFILE_SCRIPT};
-use cli::output;
 use tftp_server::boot::script::{self, Cmdline, InvalidCmdline};
 
 use crate::commands::profiles;
@@ -29,7 +29,7 @@ pub(crate) use stored::BootFiles;
 
 /// What to boot, and on which devices.
 #[derive(Debug, Default, clap::Args)]
-pub struct ProfileArgs {
+pub(crate) struct ProfileArgs {
     /// The kernel: a file, or an http:// or https:// URL, which is downloaded once.
     #[arg(required_unless_present_any = ["script", "loader"])]
     pub(crate) kernel: Option<String>,
@@ -71,7 +71,7 @@ pub struct ProfileArgs {
 
 /// A profile whose files have been read or downloaded.
 #[derive(Debug)]
-pub struct Profile {
+pub(crate) struct Profile {
     name: ProfileName,
     inputs: Vec<Input>,
     record: Marked<BootProfile>,
@@ -84,7 +84,7 @@ pub struct Profile {
 
 /// This machine's IPv4 addresses that other machines may reach.
 #[must_use]
-pub fn own_addresses() -> Vec<Ipv4Addr> {
+pub(crate) fn own_addresses() -> Vec<Ipv4Addr> {
     let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
     let addresses = interfaces.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
     addresses.filter(|address| !address.is_loopback()).collect()
@@ -101,13 +101,13 @@ pub(crate) fn cmdline(text: &str) -> Result<String, InvalidCmdline> {
 impl ProfileArgs {
     /// Whether any device is named.
     #[must_use]
-    pub const fn has_devices(&self) -> bool {
+    pub(crate) const fn has_devices(&self) -> bool {
         !self.devices.is_empty()
     }
 
     /// Whether ProxyDHCP must answer all devices for the named ones to boot.
     #[must_use]
-    pub fn needs_answer_all(&self) -> bool {
+    pub(crate) fn needs_answer_all(&self) -> bool {
         self.devices.iter().any(profiles::needs_answer_all)
     }
 
@@ -115,7 +115,7 @@ impl ProfileArgs {
     ///
     /// # Errors
     /// When a file cannot be read, is empty, or is not what it is given as.
-    pub async fn prepare(self) -> anyhow::Result<Profile> {
+    pub(crate) async fn prepare(self) -> anyhow::Result<Profile> {
         profiles::check_once(&self.devices, self.once)?;
         let (mut attached, mut record) = (Attached::default(), BootProfile::default());
         for given in &self.attach {
@@ -223,7 +223,7 @@ impl Profile {
     ///
     /// # Errors
     /// When neither this machine nor the group has iPXE, or the group refuses a file or the profile.
-    pub async fn store(mut self, leader: Leader) -> anyhow::Result<()> {
+    pub(crate) async fn store(mut self, leader: Leader) -> anyhow::Result<()> {
         // A mistyped name must show before any upload.
         crate::commands::devices::check_known(&leader, &self.devices).await?;
         // The assignment marks the profile too, but only after it has replaced the one that devices boot, and it may fail.

@@ -10,16 +10,16 @@ use std::io::Write;
 
 use admin_client::leader::Leader;
 use base::printable;
+use cli::target::Target;
+use cli::{listing, output, table};
 use operator_api::admin::boot::Selection;
 use operator_api::admin::devices::{DEVICES_MAX, DeviceRequest, Devices, DevicesQuery};
 use operator_api::config::ServiceKind;
-use cli::{listing, output, table};
-use cli::target::Target;
 pub(crate) use records::{Editor, check_known, edits, list, report, warn_of_problem, warn_of_waiting};
 
 /// The arguments of `quorate-agent devices`.
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
     /// Show only the device with this MAC or IP address, or those that requested a name with this text.
@@ -36,7 +36,7 @@ pub struct Args {
 }
 
 /// Runs the command against any member.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if let Some(command) = args.command {
         return command.run(args.target.leader(ServiceKind::Tftp)?).await;
     }
@@ -54,7 +54,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 }
 
 /// Reads the history from the first member that responds.
-pub async fn fetch(leader: &Leader, query: &DevicesQuery) -> anyhow::Result<Devices> {
+pub(crate) async fn fetch(leader: &Leader, query: &DevicesQuery) -> anyhow::Result<Devices> {
     leader
         .ask(|client, _| async move { client.devices(query).await })
         .await
@@ -120,7 +120,7 @@ fn render(devices: &Devices, shows_missed: bool) -> String {
 
 /// A request's time, protocol, name, file, progress and result, safe for a terminal.
 #[must_use]
-pub fn row(request: &DeviceRequest) -> [String; 6] {
+pub(crate) fn row(request: &DeviceRequest) -> [String; 6] {
     let file = match request.file.as_str() {
         "" => "-",
         same if same == request.name.trim_start_matches('/') => "same",

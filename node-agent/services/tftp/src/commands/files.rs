@@ -4,7 +4,7 @@
 //! and a download resumes only if the file has not changed.
 
 mod export;
-pub mod import;
+pub(crate) mod import;
 mod removal;
 mod restore;
 mod trash;
@@ -21,17 +21,17 @@ use anyhow::{Context, ensure};
 use base::atomic::{FileMode, Fsync, StagedFile};
 use base::{printable, progress};
 use clap::builder::{NonEmptyStringValueParser, OsStringValueParser, TypedValueParser};
+use cli::target::Target;
+use cli::{listing, output, table};
 use futures::{StreamExt, TryStreamExt};
 use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use operator_api::config::ServiceKind;
 use parking_lot::Mutex;
 use tokio_util::io::ReaderStream;
-use cli::{listing, output, table};
-use cli::target::Target;
 
 /// The arguments of `quorate-agent files`.
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
     #[command(subcommand)]
@@ -125,7 +125,7 @@ enum Command {
 }
 
 /// Runs the command against the leader.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let leader = args.target.leader(ServiceKind::Tftp)?;
     let mut out = output::stdout();
     match args.command {
@@ -266,7 +266,7 @@ async fn list(leader: &Leader, prefix: &str, json: bool) -> anyhow::Result<Strin
 
 /// Uploads `file` as `name`. `source` is the sync source (such as the `--tftp-root` directory) that will own the file;
 /// `None` for a manual upload.
-pub async fn put(
+pub(crate) async fn put(
     leader: &Leader,
     file: &Path,
     name: &str,
@@ -325,7 +325,7 @@ async fn deposed(client: &AdminClient) -> ClientError {
 
 /// Removes a file from the group. If a sync source (`source`) asks for the removal, a file that is missing or has
 /// another owner is not an error.
-pub async fn remove(leader: &Leader, name: &str, source: Option<&'static str>) -> anyhow::Result<()> {
+pub(crate) async fn remove(leader: &Leader, name: &str, source: Option<&'static str>) -> anyhow::Result<()> {
     leader
         .ask(|client, attempt| async move {
             match client.remove_file(name, source).await {
@@ -339,7 +339,7 @@ pub async fn remove(leader: &Leader, name: &str, source: Option<&'static str>) -
 }
 
 /// Downloads the file `name` to the path `file`.
-pub async fn get_into_file(leader: &Leader, name: &str, file: &Path) -> anyhow::Result<()> {
+pub(crate) async fn get_into_file(leader: &Leader, name: &str, file: &Path) -> anyhow::Result<()> {
     let writing = || format!("writing {}", file.display());
     // Devices and pipes are written directly, because they cannot be replaced. A regular file is replaced atomically.
     if fs::metadata(file).is_ok_and(|metadata| !metadata.is_file()) {

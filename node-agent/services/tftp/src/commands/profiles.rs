@@ -8,20 +8,20 @@ use std::path::PathBuf;
 
 use admin_client::leader::Leader;
 use anyhow::{bail, ensure};
+use cli::target::Target;
+use cli::{listing, output, table};
 use operator_api::admin::boot::{BootDevice, BootProfile, DeviceAction, DeviceEdit, Marked, Selection};
 use operator_api::admin::devices::DevicesQuery;
 use operator_api::config::ServiceKind;
 use serde_json::{Value, json};
 use tftp_server::boot::inventory::DeviceName;
-use cli::target::Target;
-use cli::{listing, output, table};
 use tftp_server::boot::{self, Device, ProfileName};
 
 use crate::commands::devices::{self, Editor};
 
 /// The arguments of `quorate-agent profiles`.
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
     #[command(subcommand)]
@@ -75,7 +75,7 @@ enum Command {
 }
 
 /// Runs the command against the leader.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let mut leader = args.target.leader(ServiceKind::Tftp)?;
     if let Command::Ls { .. } | Command::Show { .. } = args.command {
         leader = listing::source(&leader, ServiceKind::Tftp).await?;
@@ -273,7 +273,7 @@ fn render(
 }
 
 /// Why some assignments take effect only if ProxyDHCP answers all devices.
-pub const WHY_ANSWER_ALL: &str = "ProxyDHCP recognises devices only by MAC address or UUID, so a serial number or \
+pub(crate) const WHY_ANSWER_ALL: &str = "ProxyDHCP recognises devices only by MAC address or UUID, so a serial number or \
                                   `default` takes effect only if it answers all devices";
 
 /// Whether ProxyDHCP cannot tell from a request that it comes from this device.

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
-use operator_api::admin::devices::DevicesQuery;
-use operator_api::config::ServiceKind;
-use serde_json::json;
-use tokio::time::sleep;
 use cli::local::directory::Directory;
 use cli::local::screen::Screen;
 use cli::local::signals::Signals;
 use cli::target::Target;
+use operator_api::admin::devices::DevicesQuery;
+use operator_api::config::ServiceKind;
+use serde_json::json;
+use tokio::time::sleep;
 
 use crate::commands::boot::{Profile, ProfileArgs};
 
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The arguments of `quorate-agent boot`.
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     profile: ProfileArgs,
     /// Run a temporary boot server, even if a group is found on this machine.
@@ -43,7 +43,7 @@ pub struct Args {
 }
 
 /// Stores the profile. Without a group, also serves it until Ctrl-C.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if !args.standalone && args.target.has_group(ServiceKind::Tftp) {
         ensure!(
             !args.answer_all && args.listen.is_none(),
@@ -88,11 +88,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 }
 
 /// The arguments with which `quorate-agent local` runs the boot server.
-fn member(
-    directory: &Path,
-    listen: Option<Ipv4Addr>,
-    answer_all: bool,
-) -> anyhow::Result<cli::local::Args> {
+fn member(directory: &Path, listen: Option<Ipv4Addr>, answer_all: bool) -> anyhow::Result<cli::local::Args> {
     #[derive(Parser)]
     struct Local {
         #[command(flatten)]

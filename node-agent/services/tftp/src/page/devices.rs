@@ -1,24 +1,47 @@
 //! The status page's tables of boot stages, of requests and of missed names.
 
-use std::time::Duration;
 use std::fmt::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
 
+use member::admin::PageParts;
 use operator_api::admin::boot::BootDevice;
-use operator_api::admin::devices::Devices;
+use operator_api::admin::devices::{Devices, DevicesQuery};
 use serde_json::{Value, json};
-use member::page::Now;
-use member::page::detail::write_table;
-use member::page::text::{Text, ago};
+
+use crate::admin::Adapter;
+use crate::routes::devices::{DeviceHistory, read};
+use member::page::{Now, Parts, Text, ago, write_table};
 
 /// The number of devices whose stage the page shows. `quorate-agent devices ls` shows all.
-pub const BOOTS_SHOWN: usize = 50;
+const BOOTS_SHOWN: usize = 50;
 /// The number of devices whose requests the page shows. `quorate-agent devices` shows more.
-pub const DEVICES_SHOWN: usize = 20;
+const DEVICES_SHOWN: usize = 20;
 /// The number of requests that the page shows for each device: enough for one boot with iPXE.
 const REQUESTS_SHOWN: usize = 10;
 
+/// Returns the function that renders the tables.
+pub(crate) fn parts(admin: Adapter, history: DeviceHistory) -> PageParts {
+    Arc::new(move || {
+        let (admin, history) = (admin.clone(), history.clone());
+        Box::pin(async move {
+            let query = DevicesQuery {
+                limit: Some(DEVICES_SHOWN),
+                ..DevicesQuery::default()
+            };
+            let devices = read(history, query).await.ok();
+            let boots = admin.overview(BOOTS_SHOWN).await.unwrap_or_default();
+            let (mut parts, now) = (Parts::default(), Now::read());
+            // Writing to a String cannot fail.
+            write_boots(&mut parts.above_plots, &boots, now).ok();
+            write_requests(&mut parts.below_details, devices.as_ref(), now).ok();
+            parts
+        })
+    })
+}
+
 /// Writes one row for each device, in the given order.
-pub(super) fn write_boots(page: &mut String, boots: &[BootDevice], now: Now) -> fmt::Result {
+fn write_boots(page: &mut String, boots: &[BootDevice], now: Now) -> fmt::Result {
     page.write_str("<section id=\"boots\">")?;
     if !boots.is_empty() {
         page.write_str(
@@ -63,7 +86,7 @@ fn write_boot(page: &mut String, device: &BootDevice, now: Now) -> fmt::Result {
 }
 
 /// Writes the request history, folded.
-pub(super) fn write_requests(page: &mut String, devices: Option<&Devices>, now: Now) -> fmt::Result {
+fn write_requests(page: &mut String, devices: Option<&Devices>, now: Now) -> fmt::Result {
     let Some(devices) = devices else {
         return Ok(());
     };

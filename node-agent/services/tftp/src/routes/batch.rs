@@ -7,11 +7,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use operator_api::admin::StoredBatch;
-use member::admin::access::{client, who};
 use member::admin::body::{drain, timed};
-use member::admin::routes::Call;
-use member::admin::{ErrorResponse, Outcome};
+use member::admin::{Call, ErrorResponse, Outcome};
+use operator_api::admin::StoredBatch;
 
 use crate::routes::error::FileError;
 use crate::routes::query::source;
@@ -19,7 +17,7 @@ use crate::routes::query::source;
 /// Maximum size of an archive, which is held in memory. Each file takes at least 512 bytes of it.
 const ARCHIVE_BYTES_MAX: usize = 4 << 20;
 
-pub(super) async fn put_all(call: Call, body: Body) -> Outcome<Response> {
+pub(super) async fn put_all(store: super::Store, call: Call, body: Body) -> Outcome<Response> {
     let broken = |error: io::Error| {
         FileError::BodyBroken(format!(
             "the tar archive cannot be read: {}",
@@ -37,15 +35,11 @@ pub(super) async fn put_all(call: Call, body: Body) -> Outcome<Response> {
             ));
         }
     }
-    let (files, from) = (unpack(&archive).map_err(broken)?, client(&call.parts).to_string());
+    let files = unpack(&archive).map_err(broken)?;
     for (name, _) in &files {
-        base::audit::file_change(
-            &format!("POST /v1/files: {name}"),
-            who(call.token.as_ref()),
-            &from,
-        );
+        call.audit_file(&format!("POST /v1/files: {name}"));
     }
-    let warnings = call.admin.files()?.put_all(files, source(&call)?).await?;
+    let warnings = store.put_all(files, source(&call)?).await?;
     Ok(match warnings.is_empty() {
         true => StatusCode::NO_CONTENT.into_response(),
         false => axum::Json(StoredBatch { warnings }).into_response(),

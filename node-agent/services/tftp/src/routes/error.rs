@@ -1,12 +1,12 @@
 //! Why a request about files or the trash was not served.
 
 use axum::http::StatusCode;
-use replication::NodeId;
 use member::admin::ErrorResponse;
+use replication::NodeId;
 
 /// Why a file request was not served.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum FileError {
+pub(crate) enum FileError {
     /// This member is not the leader.
     #[error("not the leader")]
     NotLeader {

@@ -1,13 +1,12 @@
 //! The query of a request that changes files: who makes the change, and whether it is forced.
 
+use member::admin::{Call, Outcome};
 use operator_api::config::LOCAL_ROOT;
 use serde::Deserialize;
-use member::admin::Outcome;
-use member::admin::routes::Call;
 
 /// On whose behalf a file is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Author {
+pub(crate) enum Author {
     /// An administrator.
     Admin {
         /// Whether to store a template or table that the group would refuse.

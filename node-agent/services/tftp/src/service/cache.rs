@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use member::config::machine;
+use member::service::cache_metrics::{self, CacheState};
 use operator_api::MemberConfig;
 use operator_api::config::TftpSettings;
 use prometheus::Registry;
@@ -13,7 +14,6 @@ use serde_json::{Value, json};
 use tftp_core::state::TftpState;
 use tftp_server::files::{FileCacheOptions, FileCacheStatus, Files};
 use tftp_server::requests::ExplainCacheMiss;
-use member::service::cache_metrics::{self, CacheState};
 
 use super::Started;
 

@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use operator_api::admin::devices::{DEVICES_MAX, DeviceRequest, DeviceRequests, Devices, DevicesQuery, MISSED_MAX, MissedName};
+use operator_api::admin::devices::{
+    DEVICES_MAX, DeviceRequest, DeviceRequests, Devices, DevicesQuery, MISSED_MAX, MissedName,
+};
 use operator_api::config::ProxyDhcp;
 use tftp_server::boot::Mac;
 use tftp_server::boot::history::{DeviceHistory, Protocol, RequestRecord};

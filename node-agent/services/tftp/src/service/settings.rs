@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use member::config::{Effective, Reconfigure};
+use member::service::Inputs;
 use net::outbound::Proxies;
 use operator_api::config::{Deployment, FileSource, ServiceSettings, TftpSettings};
 use replication::Health;
@@ -14,10 +15,9 @@ use tftp_server::files::{FileLimits, Files};
 use tftp_server::requests::LiveSettings;
 use tftp_server::rules::{UploadRule, Uploads};
 use tokio::sync::watch;
-use member::service::Inputs;
 
-use crate::sources::{HttpFile, Source, SourceUpdates};
 use super::naming;
+use crate::sources::{HttpFile, Source, SourceUpdates};
 
 /// The key of the alarm about flawed options in the member's health.
 const HEALTH_PART: &str = "tftp options";

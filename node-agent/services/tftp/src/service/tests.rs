@@ -1,6 +1,14 @@
 use member::config::document::read;
 use operator_api::ServiceKind;
-use member::service::check;
+fn check(
+    effective: &member::config::Effective,
+    reads_files: bool,
+) -> anyhow::Result<member::service::Checked> {
+    super::check(member::service::Inputs {
+        effective,
+        reads_files,
+    })
+}
 
 fn refusal(text: &str) -> String {
     let dir = tempfile::tempdir().unwrap();

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures::{StreamExt, TryStreamExt};
-use operator_api::ServiceKind;
 use replication::Backup;
 use tokio::io::AsyncReadExt;
 use tokio::time::sleep;
@@ -67,7 +66,7 @@ impl Session {
     async fn read_backup(&self, archive: &Archive, start: &Start) -> anyhow::Result<()> {
         let (key, chunks) = archive.backup(&start.name).await?;
         let chunks = paced(checked(chunks, self.of.member.group).0);
-        if self.of.member.service != ServiceKind::Tftp {
+        if !self.of.member.service.has_files() {
             return Ok(drain(chunks).await?);
         }
         // The member itself holds a state of this size.

@@ -77,7 +77,7 @@ impl Group {
     }
 
     fn state(&self) -> Replay {
-        let mut replay = crate::services::replay_of(&self.origin.0).unwrap();
+        let mut replay = crate::replay_of(&self.origin.0).unwrap();
         replay.set_config(self.origin.1.clone());
         for step in &self.log[1..] {
             replay.apply(&step.entry).unwrap();
@@ -290,7 +290,7 @@ impl World {
         let restored = selection.fetch(&file, Purpose::Restore).await;
         assert_eq!(checked.is_ok(), restored.is_ok(), "{checked:?}, {restored:?}");
         assert_eq!(files_in(self.site.dir.path()), before);
-        restored.and_then(|_| crate::services::replay_of(&Backup::read(&file)?))
+        restored.and_then(|_| crate::replay_of(&Backup::read(&file)?))
     }
 
     /// A selection, the moment that it means, and whether the intact files are known to suffice for it.
@@ -469,12 +469,12 @@ async fn restores_of_a_hub_follow_the_rules() {
 
 #[test]
 fn earlier_moment_knows_the_installers_of_the_latest_state() {
+    use tftp_core::inventory::Change;
     use tftp_core::state::{Command, TftpState};
-    use tftp_server::boot::inventory::Change;
 
     use crate::continuous::access::{LatestAccess, carry_over};
     let [mut earlier, mut latest] = [ServiceKind::Tftp; 2].map(services::empty);
-    let debian: tftp_server::boot::ProfileName = "debian".parse().unwrap();
+    let debian: tftp_core::inventory::ProfileName = "debian".parse().unwrap();
     for change in [Change::Adopt, Change::MarkInstaller(debian.clone())] {
         let command = postcard::to_allocvec(&Command::Boot(Box::new(change))).unwrap();
         latest.amend(command.into()).unwrap();

@@ -89,7 +89,7 @@ impl Cache {
             return Ok(None);
         };
         // Accept file prefixes with a leading slash, although file names have none. Keys may start with one.
-        let has_files = config.service.kind() == ServiceKind::Tftp;
+        let has_files = config.service.kind().has_files();
         let of_names = |prefix: &String| match has_files {
             true => prefix.trim_start_matches('/').to_owned(),
             false => prefix.clone(),

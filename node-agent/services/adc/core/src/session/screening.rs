@@ -26,7 +26,9 @@ const OF_TRANSFER: [&Tag; 4] = [b"TO", b"PR", b"FC", b"RC"];
 /// The user who wants to show a text.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Author {
+    /// Its class.
     pub class: Class,
+    /// Whether an operator has muted it.
     pub is_muted: bool,
     /// Seconds that the mute still lasts; `None` if it has no end.
     pub muted_for_s: Option<u64>,
@@ -72,11 +74,13 @@ impl Place {
 /// What becomes of a line for other users.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Screened {
+    /// Relay the line as it is.
     Pass,
     /// Relay this line instead.
     Replace(String),
     /// Drop the line, and tell its author this.
     Refuse(String),
+    /// Drop the line without a notice.
     Drop,
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use replication::{Credentials, LogTime, Recoverable, State, StateChange};
+use replication::{CarryOver, Credentials, LogTime, Recoverable, State, StateChange};
 
 use super::bans::Bans;
-use super::{Account, AdcState, Ban, Command};
+use super::{Account, AdcState, Ban, Command, SealedPassword};
+use crate::vault::Vault;
 
 impl Recoverable for AdcState {
     /// Returns the new lines of the audit log. Chat and logins are no changes that an administrator takes back.
@@ -21,6 +22,36 @@ impl Recoverable for AdcState {
         added
             .map(|entry| StateChange::Other(format!("{}: {}", entry.by, entry.what)))
             .collect()
+    }
+
+    fn carry_over(&self) -> Option<CarryOver<Self>> {
+        let latest = self.accounts_and_bans();
+        Some(Box::new(move |earlier| {
+            earlier.set_accounts_and_bans(latest.clone());
+            Ok(Vec::new())
+        }))
+    }
+
+    fn decrypted(&self, secrets: Option<&str>) -> Result<Option<Self>, String> {
+        let mut state = Self::restore(&self.snapshot()).map_err(|error| error.to_string())?;
+        if let Some(vault) = secrets.map(Vault::of_backup).transpose()? {
+            state.reseal_some(|name, sealed| {
+                Some(SealedPassword(
+                    vault.open(name, sealed).unwrap_or_default().into(),
+                ))
+            });
+        }
+        Ok(Some(state))
+    }
+
+    fn passwords(&self) -> Credentials {
+        let named = |account: &Account| {
+            (
+                format!("the password of {}", account.nick),
+                account.password.0.clone(),
+            )
+        };
+        self.accounts().map(named).collect()
     }
 
     /// Passwords are missing, because only their plaintexts can be compared.

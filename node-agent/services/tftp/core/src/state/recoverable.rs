@@ -1,9 +1,10 @@
 //! The boot server's part of point-in-time recovery. Pure.
 
-use replication::{Credentials, LogTime, Recoverable, State, StateChange};
+use replication::{CarryOver, Credentials, FileContent, LogTime, Recoverable, State, StateChange};
 
 use super::{Command, NewFile, TftpState};
-use crate::inventory::Target;
+use crate::inventory::{Change, Target};
+use crate::path::FilePath;
 
 impl TftpState {
     /// Records a change if [`Recoverable::apply_and_describe`] is running.
@@ -46,6 +47,38 @@ impl Recoverable for TftpState {
             self.note_change(|| StateChange::Other(summary.what.into()));
         }
         self.described.take().unwrap_or_default()
+    }
+
+    /// The marks of the profiles that install. A boot server's credentials are all in the configuration.
+    fn carry_over(&self) -> Option<CarryOver<Self>> {
+        let latest = Vec::from_iter(self.inventory.installers().cloned());
+        Some(Box::new(move |earlier| {
+            let missing = Vec::from_iter(
+                latest
+                    .iter()
+                    .filter(|name| !earlier.inventory.installs(name))
+                    .cloned(),
+            );
+            let adopt = missing.first().map(|_| Change::Adopt);
+            let changes = adopt
+                .into_iter()
+                .chain(missing.into_iter().map(Change::MarkInstaller));
+            Ok(changes.map(|change| Command::Boot(Box::new(change))).collect())
+        }))
+    }
+
+    fn contents(&self) -> Vec<FileContent> {
+        let files = self.files().map(|(path, version)| FileContent {
+            path: path.to_string(),
+            sha256: version.content.0,
+            bytes: version.size,
+        });
+        files.collect()
+    }
+
+    fn removal_of(&self, path: &str) -> Result<Option<Command>, String> {
+        let path = FilePath::try_new(path).map_err(|error| error.to_string())?;
+        Ok(self.lookup(&path).is_some().then_some(Command::Remove { path }))
     }
 
     /// The permanent assignments, which decide who gets a profile's secrets. One-time boots wait after a restore.

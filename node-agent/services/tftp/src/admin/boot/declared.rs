@@ -9,7 +9,9 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use operator_api::admin::boot::{AttachedFile, BootProfile, DeclaredFile, DeclaredProfile, FILES_CHANGED, Marked, ProfileProgress};
+use operator_api::admin::boot::{
+    AttachedFile, BootProfile, DeclaredFile, DeclaredProfile, FILES_CHANGED, Marked, ProfileProgress,
+};
 use parking_lot::Mutex;
 use tftp_core::state::{ContentHash, TftpState};
 use tftp_server::boot::content::{Content, HEAD_BYTES};
@@ -18,9 +20,9 @@ use tftp_server::boot::{Platform, ProfileName};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-use crate::routes::FileError;
-use super::{Adapter, checked};
 use super::input::{self, invalid};
+use super::{Adapter, checked};
+use crate::routes::FileError;
 
 /// Maximum number of profiles that are fetched at a time.
 const FETCHES_MAX: usize = 4;

@@ -3,13 +3,16 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
-use tftp_core::state::ContentHash;
-use tftp_server::boot::inventory::{Action, Attachment, DeclaredDevice, DeviceName, Edit, Loader, PROFILE_SCRIPT, Profile, Start, Target, Terms, is_name_character};
-use tftp_server::boot::{Device, Mac, variables};
 use operator_api::admin::boot::{
     self as api, BootProfile, DIGEST_BYTES_MAX, DeviceAction, DeviceEdit, OnTerms,
 };
+use tftp_core::state::ContentHash;
+use tftp_server::boot::inventory::{
+    Action, Attachment, DeclaredDevice, DeviceName, Edit, Loader, PROFILE_SCRIPT, Profile, Start, Target,
+    Terms, is_name_character,
+};
 use tftp_server::boot::script::{self, Cmdline, ONCE_SCRIPT};
+use tftp_server::boot::{Device, Mac, variables};
 
 use crate::routes::FileError;
 

@@ -5,13 +5,13 @@ use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use cli::output;
 use futures::TryStreamExt as _;
 use sha2::{Digest as _, Sha256};
 use tempfile::{NamedTempFile, TempPath};
 use tftp_server::boot::content::{Content, HEAD_BYTES};
 use tftp_server::boot::inventory::is_name_character;
 use tftp_server::boot::route::DIGEST_CHARS;
-use cli::output;
 
 /// Size limit for a download. The largest initrds, which hold a whole live system, have about 2 GiB.
 const DOWNLOAD_BYTES_MAX: u64 = 8 << 30;

@@ -6,8 +6,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use tftp_server::boot::Platform;
 use cli::output;
+use tftp_server::boot::Platform;
 
 use super::{BootFiles, program};
 

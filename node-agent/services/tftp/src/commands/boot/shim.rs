@@ -1,14 +1,14 @@
 //! Prepares a profile for Secure Boot: finds a distribution's signed shim and GRUB, and leads that GRUB to the group.
 
+use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::fs::{self, File};
 
 use anyhow::{Context, anyhow, ensure};
+use cli::output;
 use futures::StreamExt as _;
 use tftp_server::boot::{Platform, grub, script};
-use cli::output;
 
 use super::attached::Attached;
 use super::input::Input;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use admin_client::leader::Leader;
 use anyhow::{bail, ensure};
+use cli::{listing, output, table};
 use operator_api::admin::boot::{BootDevice, DeviceAction, DeviceEdit, Selection};
 use operator_api::config::ServiceKind;
 use tftp_server::boot::inventory::DeviceName;
-use cli::{listing, output, table};
 
 use super::{Editor, edits, import, list, report, time, warn_of_waiting};
 

@@ -5,9 +5,9 @@ use std::io::Write as _;
 
 use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
+use cli::output;
 use operator_api::admin::boot::{BootDevice, Selection};
 use tftp_server::boot::Device;
-use cli::output;
 
 use super::{import, list};
 use crate::commands::sheet::Sheet;

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use admin_client::leader::Leader;
 use anyhow::{Context, anyhow, bail, ensure};
+use cli::output;
 use operator_api::admin::boot::{DeviceAction, DeviceEdit, OnTerms};
 use tftp_server::boot::inventory::DeviceName;
 use tftp_server::boot::{Device, Mac};
-use cli::output;
 
 use super::Editor;
 use crate::commands::sheet::{Row, Sheet, yes_or_no};

@@ -5,9 +5,12 @@ use std::io::Write as _;
 use admin_client::leader::Leader;
 use anyhow::Context;
 use base::printable;
-use operator_api::admin::boot::{BootDevice, BootDevicesQuery, DeviceAction, DeviceEdit, DeviceEdited, EditsOnTerms, OnTerms, PAGE_DEVICES_MAX, Selection};
-use tftp_server::boot::inventory::DeviceName;
 use cli::output;
+use operator_api::admin::boot::{
+    BootDevice, BootDevicesQuery, DeviceAction, DeviceEdit, DeviceEdited, EditsOnTerms, OnTerms,
+    PAGE_DEVICES_MAX, Selection,
+};
+use tftp_server::boot::inventory::DeviceName;
 
 /// An edit, with or without terms.
 pub(crate) trait Edit: Clone + Into<OnTerms<DeviceEdit>> {}

@@ -23,7 +23,7 @@ use tftp_server::files::{Import, ImportedFile};
 
 /// The result of an import.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Imported {
+pub(crate) struct Imported {
     /// The number of files that were uploaded.
     pub stored: usize,
     /// The number of unchanged files.
@@ -64,7 +64,11 @@ enum FileOutcome {
 ///
 /// # Errors
 /// When the directory cannot be read, or the group does not respond.
-pub async fn import(leader: &Leader, dir: &Path, source: Option<&'static str>) -> anyhow::Result<Imported> {
+pub(crate) async fn import(
+    leader: &Leader,
+    dir: &Path,
+    source: Option<&'static str>,
+) -> anyhow::Result<Imported> {
     import_into(leader, dir, "", (source, false)).await
 }
 
@@ -249,7 +253,7 @@ impl Imported {
     }
 
     /// A one-line summary, for `local`.
-    pub fn summary(&self, root: &Path) -> String {
+    pub(crate) fn summary(&self, root: &Path) -> String {
         let mut text = format!(
             "{} {} imported from {}",
             self.stored,

@@ -8,11 +8,12 @@ use admin_client::ClientError;
 use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
 use backup::Part;
+use cli::copy_back::{Action, CopyArgs, Plan, Tally};
 use hyper::StatusCode;
 use operator_api::config::read_rules::ReadRules;
 use tftp_core::path::FilePath;
+use tftp_core::state::TftpState;
 use tftp_server::files::ImportedFile;
-use cli::copy_back::{Action, CopyArgs, Plan, Tally};
 
 use super::import::batch::send_together;
 use super::{FILTERED, remove, store, warn, with_prefix};
@@ -34,7 +35,7 @@ pub(super) async fn run(leader: &Leader, args: &RestoreArgs) -> anyhow::Result<(
     let part = Part::read(&copy.from, copy.names.clone(), dir.path()).await?;
     let plan = plan(leader, copy, &part).await?;
     ensure!(
-        !plan.is_empty() || part.files()?.next().is_some(),
+        !plan.is_empty() || archived_files(&part)?.next().is_some(),
         "no file matches, at that moment or now; names have no leading slash"
     );
     if plan
@@ -104,11 +105,22 @@ async fn carry_out(
     tally.conclude()
 }
 
+/// The path of each selected file of the archived moment with its SHA-256 in hexadecimal, sorted.
+fn archived_files(part: &Part) -> anyhow::Result<impl Iterator<Item = (&str, String)>> {
+    let state: &TftpState = part
+        .replay()
+        .state()
+        .context("the archive belongs to no boot server")?;
+    let files = state
+        .files()
+        .filter(|(path, _)| part.names().matches(path.as_str()));
+    Ok(files.map(|(path, file)| (path.as_str(), file.content.to_string())))
+}
+
 /// Each action has the SHA-256 that the file gets, if any.
 async fn plan(leader: &Leader, args: &CopyArgs, part: &Part) -> anyhow::Result<Plan<Option<String>>> {
     let mut plan = Plan::from_iter(
-        part.files()?
-            .map(|(path, hash)| (path.to_owned(), (Action::Create, Some(hash)))),
+        archived_files(part)?.map(|(path, hash)| (path.to_owned(), (Action::Create, Some(hash)))),
     );
     let (files, is_filtered) = with_prefix(leader, args.names.prefix()).await?;
     ensure!(!is_filtered, "nothing is restored, because {FILTERED}");

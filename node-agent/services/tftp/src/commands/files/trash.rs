@@ -7,12 +7,12 @@ use admin_client::leader::Leader;
 use anyhow::ensure;
 use base::printable;
 use clap::builder::NonEmptyStringValueParser;
+use cli::output::{stderr, stdout};
+use cli::{listing, table};
 use jiff::Timestamp;
 use operator_api::ServiceKind;
 use operator_api::admin::trash::{TrashQuery, TrashSelection, TrashedFile, VERSIONS_MAX};
 use tftp_core::path::FilePath;
-use cli::output::{stderr, stdout};
-use cli::{listing, table};
 
 use super::{DIGEST_CHARS, any_bytes};
 

@@ -6,8 +6,8 @@ use std::path::Path;
 use admin_client::leader::Leader;
 use anyhow::{Context, bail, ensure};
 
-use crate::commands::sheet::{Row, Sheet, yes_or_no};
 use crate::commands::boot::{self, ProfileArgs};
+use crate::commands::sheet::{Row, Sheet, yes_or_no};
 
 /// Reads all files before it stores any profile, so that a mistake in one row changes nothing.
 pub(super) async fn run(leader: &Leader, path: &Path) -> anyhow::Result<()> {

@@ -6,10 +6,10 @@ use std::time::Duration;
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError};
 use futures::stream;
+use member::admin::fake::{Setup, TOKEN};
 use replication::Shutdown;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use member::admin::fake::{Setup, TOKEN};
 
 use crate::commands::files::{get_into_file, put, remove};
 
@@ -32,12 +32,9 @@ impl Group {
             (follower, false, &follower_address, &leader_address),
             (leader, true, &leader_address, &follower_address),
         ] {
-            let mut setup = Setup::new(leads, own, other);
-            setup.breaks = breaks;
-            let (admin, ..) = setup.admin();
             tasks.spawn(member::admin::server::serve(
                 listener,
-                member::admin::router(admin),
+                super::router(Setup::new(leads, own, other), breaks),
                 member::admin::fake::OneToken,
                 until.clone(),
             ));

@@ -36,7 +36,7 @@ impl Facts {
             (ServiceKind::Kv, write) => postcard::to_allocvec(&of_store(write)),
             (ServiceKind::Adc, write) => postcard::to_allocvec(&of_hub(write)),
             (ServiceKind::Tftp, Write::Data(name)) => postcard::to_allocvec(&put(&name)),
-            (ServiceKind::Tftp, _) => {
+            _ => {
                 // The change replaces all rules by one that refuses other files.
                 let pattern = format!("^data{unix_ms}");
                 let config =
@@ -180,7 +180,7 @@ pub(super) fn empty(service: ServiceKind) -> Replay {
     let state = match service {
         ServiceKind::Kv => KvState::default().freeze(),
         ServiceKind::Adc => AdcState::default().freeze(),
-        ServiceKind::Tftp => TftpState::default().freeze(),
+        _ => TftpState::default().freeze(),
     };
-    crate::services::replay_of(&backup_of(&header, state)).unwrap()
+    crate::replay_of(&backup_of(&header, state)).unwrap()
 }
