@@ -316,6 +316,11 @@ impl Group {
         kv_server::requests::peer::decode(&reply.unwrap().unwrap()).unwrap()
     }
 
+    /// Reads a member's state.
+    pub(crate) fn local<T>(&self, number: usize, read: impl FnOnce(&KvState) -> T) -> T {
+        self.members[&number].replica.local(read)
+    }
+
     /// A member's Raft term.
     pub(crate) fn term(&self, number: usize) -> u64 {
         self.members[&number].replica.term()
