@@ -5,7 +5,8 @@
 //! | kind   | length                 | data         | ... | kind=0 |
 //! ```
 //! Kind 1 is a compressed block, and kind 2 an uncompressed one. chitchat compresses with zstd. On the wire, blocks are
-//! compressed with DEFLATE (RFC 1951), the only compression that members of every version can read.
+//! compressed with DEFLATE (RFC 1951), because the previous release reads nothing else. Received blocks may have
+//! either compression, so that the next release can send zstd.
 
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
 
@@ -24,7 +25,12 @@ pub(crate) fn to_wire(blocks: &[u8], wire: &mut Vec<u8>) -> Option<()> {
 /// exceed [`BLOCKS_MAX`] or [`BLOCK_BYTES_MAX`].
 pub(crate) fn from_wire(blocks: &[u8], message: &mut Vec<u8>) -> Option<()> {
     convert(blocks, message, |compressed| {
-        Some((UNCOMPRESSED, inflate(compressed)?))
+        // DEFLATE has no magic number, so its data may start like zstd's.
+        let data = match compressed.starts_with(&ZSTD_MAGIC) {
+            true => zstd::bulk::decompress(compressed, BLOCK_BYTES_MAX).ok(),
+            false => None,
+        };
+        Some((UNCOMPRESSED, data.or_else(|| inflate(compressed))?))
     })
 }
 
@@ -69,6 +75,9 @@ fn inflate(compressed: &[u8]) -> Option<Vec<u8>> {
     (status.ok()? == Status::StreamEnd).then_some(data)
 }
 
+/// The first bytes of a zstd frame (RFC 8878 §3.1.1).
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+
 const END: u8 = 0;
 const COMPRESSED: u8 = 1;
 const UNCOMPRESSED: u8 = 2;
@@ -86,7 +95,7 @@ mod tests {
 
     const TEXT: &[u8] = b"served-0 served-1 served-2 served-0 served-1 served-2 ";
 
-    /// [`TEXT`] in DEFLATE, as members of every version send and expect it.
+    /// [`TEXT`] in DEFLATE, as the previous release sends and expects it.
     const DEFLATED: [u8; 21] = [
         43, 78, 45, 42, 75, 77, 209, 53, 80, 40, 134, 48, 12, 97, 12, 35, 24, 3, 155, 20, 0,
     ];
@@ -115,6 +124,13 @@ mod tests {
         for length in 0..wire.len() {
             assert_eq!(received(&wire[..length]), None, "{length} bytes");
         }
+    }
+
+    #[test]
+    fn received_zstd_blocks_are_read_up_to_the_size_limit() {
+        let wire = |data: &[u8]| stream(&[(COMPRESSED, &zstd::bulk::compress(data, 0).unwrap())]);
+        assert_eq!(received(&wire(TEXT)), Some(stream(&[(UNCOMPRESSED, TEXT)])));
+        assert_eq!(received(&wire(&vec![0; BLOCK_BYTES_MAX + 1])), None);
     }
 
     #[test]
