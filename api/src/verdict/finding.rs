@@ -26,7 +26,7 @@ macro_rules! reasons {
 reasons! {
     NoMemberResponds: Down, "start the members";
     NotJoined: Down, "";
-    // Released members state only by this advice that they reach a quorum, so its wording is fixed.
+    // The previous release lacks `Finding::reaches_quorum`, and compares this advice instead, so its wording is fixed.
     NoLeader: Down, "if that lasts, check their disks and the network between them";
     ReadOnly: Down, "";
     LeaderNotServing: Down, "";
@@ -99,6 +99,9 @@ pub struct Finding {
     /// The name of the member that the leader cannot reach, if that is the problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreachable: Option<String>,
+    /// For `NoLeader`: whether the member reaches a quorum nevertheless.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reaches_quorum: bool,
 }
 
 impl Finding {
@@ -109,6 +112,7 @@ impl Finding {
             problem: problem.into(),
             advice: advice.into(),
             unreachable: None,
+            reaches_quorum: false,
         }
     }
 

@@ -41,7 +41,7 @@ impl View<'_> {
         std::iter::once(self.own).chain(self.others)
     }
 
-    /// `None` if the member is unreachable, or runs an older version.
+    /// `None` if the member is unreachable.
     fn report(&self, id: u64) -> Option<&MemberReport> {
         self.reports().find(|report| report.node_id == Some(id))
     }
@@ -63,7 +63,10 @@ impl View<'_> {
             Reason::NotJoined.finding(format!("{name} has not joined a group yet"))
         } else if all - missing.len() >= self.quorum() {
             let problem = format!("{reached}, which is a quorum, but no leader is elected");
-            Reason::NoLeader.finding(problem)
+            Finding {
+                reaches_quorum: true,
+                ..Reason::NoLeader.finding(problem)
+            }
         } else {
             let advice = format!(
                 "bring back {}, or see the guide to disaster recovery",

@@ -13,7 +13,7 @@ pub struct GroupOrigin {
     /// `Empty`, `Backup`, or `Recovery` from a surviving member. Later versions may add others.
     #[cfg_attr(feature = "resources", schemars(length(max = 32)))]
     pub kind: String,
-    /// The backup and the selected moment, in words. Unset if a version up to cdc92fe8 restored the group.
+    /// The backup and the selected moment, in words. Unset if a version before log format 13 restored the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "resources", schemars(length(max = 1024)))]
     pub backup: Option<String>,

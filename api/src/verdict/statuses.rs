@@ -25,7 +25,7 @@ pub(super) fn judge(mut all: Vec<&MemberStatus>, recover: &str) -> Verdict {
         .unwrap_or_else(|| of_older_members(best, &statuses, recover));
     let reaches_quorum = verdict
         .find(Reason::NoLeader)
-        .is_some_and(|finding| finding.advice == Reason::NoLeader.advice());
+        .is_some_and(|finding| finding.reaches_quorum || finding.advice == Reason::NoLeader.advice());
     match quorum(statuses.iter().copied()) {
         // A voter whose admin port is silent is alive if another member reaches it.
         Quorum::Missing(outage) if reaches_quorum && outage.emptied.is_empty() && !outage.has_majority() => {}

@@ -1917,7 +1917,7 @@ spec:
                 description: 'What the group began from: empty, or which backup and moment.'
                 properties:
                   backup:
-                    description: The backup and the selected moment, in words. Unset if a version up to cdc92fe8 restored the group.
+                    description: The backup and the selected moment, in words. Unset if a version before log format 13 restored the group.
                     maxLength: 1024
                     type: string
                   kind:
