@@ -27,7 +27,7 @@ pub struct PeerKeys {
     pub is_voter: bool,
     /// Whether it responds to this member.
     pub is_reachable: bool,
-    /// `None` if it is unreachable, is starting, or runs an older version.
+    /// `None` if it is unreachable or starting.
     pub report: Option<KeyReport>,
 }
 

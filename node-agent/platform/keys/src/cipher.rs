@@ -9,17 +9,12 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
 
 use crate::Label;
+use crate::legacy::{FORMAT_DETAILED, FORMAT_LABELLED, FORMAT_RESTRICTED};
 
 pub(crate) type Key = [u8; 32];
 
 const FORMAT: u8 = 1;
-/// The same layout, for a backup's configuration that has access rules. A restore without the key can tell that much.
-const FORMAT_RESTRICTED: u8 = 2;
-/// Names those rules too: a line for each, a zero byte, and then all of [`FORMAT`].
-const FORMAT_LABELLED: u8 = 3;
-/// Like [`FORMAT_LABELLED`], but each line is JSON.
-const FORMAT_DETAILED: u8 = 4;
-/// Like [`FORMAT_LABELLED`], with a [`Label`] in JSON in place of the lines.
+/// A [`Label`] in JSON, a zero byte, and then all of [`FORMAT`].
 const FORMAT_WITH_RULES: u8 = 5;
 /// HKDF salt, which separates these keys from other uses of the token. Stored configurations depend on it.
 const SALT: &[u8] = b"quorate group configuration 1";
@@ -70,7 +65,7 @@ pub(super) fn seal(key: &Key, mut bytes: Vec<u8>) -> Vec<u8> {
     [&[FORMAT], &nonce[..], &bytes].concat()
 }
 
-/// Gives an encrypted configuration this label, unencrypted. Versions up to cdc92fe8 cannot read the result.
+/// Gives an encrypted configuration this label, unencrypted.
 pub fn with_label(sealed: &[u8], label: &Label) -> Vec<u8> {
     let text = serde_json::json!(label).to_string();
     [&[FORMAT_WITH_RULES], text.as_bytes(), &[0], split_label(sealed).1].concat()

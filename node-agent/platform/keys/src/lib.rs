@@ -17,6 +17,7 @@ mod cipher;
 mod credentials;
 mod keyring;
 mod label;
+mod legacy;
 pub mod rotation;
 pub mod secret;
 
@@ -189,7 +190,7 @@ impl Keys {
         known.is_pending() || known.retiring.is_some()
     }
 
-    /// On the leader: creates the group's data keys if it has none. An older member prevents that, which is no error.
+    /// On the leader: creates the group's data keys if it has none.
     pub async fn create_data_keys(&self, node: &Node) {
         let change = {
             let known = self.known();

@@ -88,7 +88,7 @@ impl Files {
         let stored = Derived {
             token: read(&self.token)?,
             password_key: read(&self.password_key)?,
-            // Commit 693aa96 does not write this file.
+            // A full disk or a version before log format 7 leaves this file out.
             gossip_key: read(&self.gossip_key)
                 .filter(|key| hex::decode(key).is_ok_and(|key| key.len() == KEY_BYTES))
                 .unwrap_or_else(|| wanted.gossip_key.clone()),
