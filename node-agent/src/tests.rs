@@ -111,7 +111,7 @@ fn group_can_be_named_before_or_after_the_command() {
         "quorate-agent restore file --dir d --replicas 3",
         "quorate-agent restore file --check",
         "quorate-agent backup --archive a --name n --wait 2m",
-        "quorate-agent run kv --restore-archive a --restore-backup n --restore-before 2026-12-21T09:36:15Z",
+        "quorate-agent run kv --archive a --backup n --before 2026-12-21T09:36:15Z",
         "quorate-agent run kv --archive a --backup n --before 2h",
         "quorate-agent kv get key --dir d --json",
         "quorate-agent kv --endpoint http://h:1 --endpoint http://h:2 swap key old new --blocking",

@@ -160,7 +160,7 @@ fn start_from(
     let options = match origin {
         Origin::Log => open("in-log")?,
         Origin::Snapshot => open("in-snapshot")?,
-        Origin::Archive => format!("--restore-archive {DISK}/archive --archive-key {DISK}/key"),
+        Origin::Archive => format!("--archive {DISK}/archive --archive-key {DISK}/key"),
         Origin::Backup => format!("--restore {DISK}/backup"),
         Origin::Middle => replay(&format!("index:{}", fs::read_to_string(disk.join("middle"))?)),
         Origin::Latest => replay("latest"),

@@ -281,7 +281,7 @@ fn same_command_bootstraps_machines_on_the_first_day_and_restores_them_after_a_d
         );
         fs::create_dir(&archive)?;
         let archive = archive.display();
-        let line = format!("run tftp {seeds} {secret} --restore-archive {archive} {key} --restore-optional");
+        let line = format!("run tftp {seeds} {secret} --archive {archive} {key} --restore-optional");
         let start = |machines: &mut Machines| {
             (1..=3).try_for_each(|number| machines.start(number, &Vec::from_iter(line.split(' '))))?;
             machines.await_whole()

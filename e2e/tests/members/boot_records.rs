@@ -434,7 +434,7 @@ fn restored_group_holds_pending_boots_until_they_are_resumed() -> anyhow::Result
         ensure!(may_start(&used, &server(1))?);
         machines.kill(1);
         fs::remove_dir_all(machines.data(1))?;
-        machines.start_with(1, &["--restore-archive", ARCHIVE])?;
+        machines.start_with(1, &["--archive", ARCHIVE])?;
         machines.await_whole()?;
 
         ensure!(!may_start(&used, &server(1))?);

@@ -86,7 +86,7 @@ fn restored_group_keeps_the_files_of_a_source_that_it_lacks() -> anyhow::Result<
         machines.cli("backup --service tftp --archive /var/lib/quorate/archive")?;
         machines.kill(1);
         move_away(machines, "tftp")?;
-        start(machines, &[], &["--restore-archive", "/var/lib/quorate/archive"])?;
+        start(machines, &[], &["--archive", "/var/lib/quorate/archive"])?;
         await_files(machines, "a=1 b=1", "files keep boot")?;
         machines.cli("files keep boot")?;
         await_files(machines, "a=1 b=1", "is healthy")

@@ -354,7 +354,7 @@ impl Rack<'_> {
         let (service, archive) = (self.campaign.service, archive.display());
         let backup = format!("backup --wait 3 --service {service} --archive {archive}");
         match self.machines.at(admin).cli_outcome(&backup)? {
-            (0, _) => self.rebuild(&format!("--restore-archive {archive}")),
+            (0, _) => self.rebuild(&format!("--archive {archive}")),
             _ if self.campaign.quorum(&self.active).sound().len() < self.campaign.members => Ok(()),
             (_, said) => bail!("{said}"),
         }

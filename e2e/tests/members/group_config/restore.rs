@@ -14,7 +14,7 @@ fn restore(machines: &mut Machines, setup: Setup) -> anyhow::Result<()> {
     machines.kill_all(ALL);
     fs::remove_dir_all(machines.data(1))?;
     machines.configure(1, &setup.members(1).file(1))?;
-    machines.start_with(1, &["--restore-archive", ARCHIVE])
+    machines.start_with(1, &["--archive", ARCHIVE])
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn first_seed_commits_only_the_edits_that_most_seeds_have() -> anyhow::Result<()
                     file["service"]["uploads"] = json!([{"prefix": "slip/"}]);
                 }
             })?;
-            machines.start_with(number, &["--restore-archive", ARCHIVE])?;
+            machines.start_with(number, &["--archive", ARCHIVE])?;
         }
         machines.await_log(1, "make the same edit on most members")?;
         machines.unblock(1)?;
@@ -121,7 +121,7 @@ fn weaker_files_on_most_seeds_open_no_restored_file() -> anyhow::Result<()> {
         back_up(machines)?;
         for (first, flag) in [(weak, ""), (strict, "--restore-without-config")] {
             machines.kill_all(ALL);
-            let line = format!("run --config {CONFIG_FILE} --restore-archive {ARCHIVE} {flag}");
+            let line = format!("run --config {CONFIG_FILE} --archive {ARCHIVE} {flag}");
             for (number, from) in ALL.into_iter().zip([first, weak, weak]) {
                 fs::remove_dir_all(machines.data(number))?;
                 machines.configure(number, &file(refusing(from)))?;

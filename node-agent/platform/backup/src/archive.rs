@@ -36,7 +36,7 @@ use super::storage::Storage;
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ArchiveArgs {
     /// The group's archive: a directory, or `s3://BUCKET/PREFIX`. Each group needs one of its own.
-    #[arg(long, alias = "restore-archive", value_name = "PLACE")]
+    #[arg(long, value_name = "PLACE")]
     archive: Option<String>,
     #[command(flatten)]
     access: ArchiveAccess,
@@ -48,10 +48,10 @@ pub struct BackupSelection {
     #[command(flatten)]
     place: ArchiveArgs,
     /// Restore the backup with this name; by default the newest one in the archive.
-    #[arg(long, alias = "restore-backup", value_name = "NAME", requires = "archive")]
+    #[arg(long, value_name = "NAME", requires = "archive")]
     backup: Option<String>,
     /// Restore the newest backup that was taken at or before this time, such as `2026-12-21T09:36:15Z`, or `2h` ago.
-    #[arg(long, alias = "restore-before", value_name = "TIME", requires = "archive")]
+    #[arg(long, value_name = "TIME", requires = "archive")]
     #[arg(value_parser = |text: &str| base::parse::time(text, Some(Timestamp::now())).map(|time| (time, text.to_owned())))]
     before: Option<Typed<Timestamp>>,
     /// With continuous backup, restore this moment: a time, `2h` ago, `index:N`, a store's `revision:N`, or `latest`.

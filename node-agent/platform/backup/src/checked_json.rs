@@ -1,4 +1,4 @@
-//! JSON objects that end with a checksum of their own text, in the field `sha256`. Older versions ignore that field.
+//! JSON objects that end with a checksum of their own text, in the field `sha256`.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -18,7 +18,7 @@
 //! ```
 //!
 //! A changed salt gives another key, so the binding cannot be stripped. Earlier versions wrote 32 random bytes: their files
-//! open under any name, and they open today's files, which a rolling upgrade and a rollback need.
+//! open under any name.
 
 use std::path::Path;
 use std::{fmt, io};

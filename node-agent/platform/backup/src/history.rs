@@ -100,7 +100,7 @@ impl ArchiveEntry {
 impl History {
     /// Sorts backups by their turns, and those of one timeline by their log indexes.
     ///
-    /// Versions up to cdc92fe8 recorded no turns, so one turn may have backups of several groups. The times in their names
+    /// An archive without a succession has backups of several groups in one turn. The times in their names
     /// then decide. A backup dated after `now` still comes before those of the groups that were restored from its group.
     pub(super) fn new(
         mut entries: Vec<ArchiveEntry>,

@@ -19,6 +19,7 @@ mod disk;
 mod encryption;
 mod fetch;
 mod history;
+mod legacy;
 mod listing;
 mod lock;
 mod members;

@@ -20,7 +20,7 @@ impl Archive {
     /// Marks a timeline as having a log, and advances its head. Call it after the file with this index is written.
     pub(super) async fn put_head(&self, timeline: Uuid, index: u64) -> anyhow::Result<()> {
         if !self.storage.list(FOLDER).await?.contains(&timeline.to_string()) {
-            // Versions up to cdc92fe8 keep the head in this file.
+            // The marker's index stands in for the head while that has no file.
             let text = from_bytes(index.to_string().into());
             self.storage.write(&path(timeline), text).await?;
         }

@@ -10,6 +10,7 @@ use super::replay::{End, Replayed};
 use super::timeline::{Period, RecoveryTarget, Start, periods, unix_ms};
 use crate::archive::Archive;
 use crate::history::History;
+use crate::legacy;
 use crate::names::BackupName;
 use crate::note;
 use crate::selection::Selection;
@@ -317,8 +318,8 @@ impl Archive {
             let end = history.end_before(&newest.name, timeline);
             let later = self.segments(timeline, end.unwrap_or(other.index)).await?;
             let until = later.iter().map(|segment| segment.unix_ms).max();
-            // Versions up to cdc92fe8 recorded no end, so only the times can tell.
-            if let Some(until) = until.filter(|until| end.is_some() || *until > unix_ms(newest.name.taken()))
+            if let Some(until) =
+                until.filter(|until| end.is_some() || legacy::outlives(*until, unix_ms(newest.name.taken())))
             {
                 return Ok(Some(Rival {
                     timelines: [newest.timeline, timeline],

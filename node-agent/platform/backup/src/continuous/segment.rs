@@ -2,7 +2,6 @@
 //!
 //! ```text
 //!  8 bytes      4 bytes  4 bytes
-//! | "QRLOGS01" | crc32c | length | Segment (postcard)             | each content of `Segment::contents` |
 //! | "QRLOGS02" | crc32c | length | Segment, then Chain (postcard) | each content of `Segment::contents` |
 //! ```
 //!
@@ -21,6 +20,7 @@ use uuid::Uuid;
 
 use crate::archive::Archive;
 use crate::chunks::{ChunkStream, damaged, from_bytes};
+use crate::legacy::UNCHAINED_SEGMENT;
 use crate::lock::Lock;
 
 /// What a segment's file name says. Names sort by their first index here, and by their last one as text.
@@ -116,10 +116,7 @@ impl Archive {
         segment: &Segment,
         contents: ChunkStream,
     ) -> anyhow::Result<SegmentName> {
-        let (mark, body) = match segment.chain == Chain::default() {
-            true => (MARK, postcard::to_allocvec(segment)?),
-            false => (MARK_CHAINED, postcard::to_allocvec(&(segment, &segment.chain))?),
-        };
+        let body = postcard::to_allocvec(&(segment, &segment.chain))?;
         let length = u32::try_from(body.len())
             .ok()
             .filter(|length| *length <= BODY_BYTES_MAX)
@@ -136,7 +133,7 @@ impl Archive {
             bytes: length.into(),
         };
         let head = [
-            &mark[..],
+            &MARK[..],
             &crc32c::crc32c(&body).to_le_bytes(),
             &length.to_le_bytes(),
         ]
@@ -190,7 +187,7 @@ impl Archive {
                 damaged("it is damaged: it is no segment")
             );
             ensure!(
-                [MARK, MARK_CHAINED].contains(&&mark),
+                [MARK, UNCHAINED_SEGMENT].contains(&&mark),
                 "it is damaged, or in a newer format"
             );
             let (crc, length) = (reader.read_u32_le().await?, reader.read_u32_le().await?);
@@ -208,7 +205,7 @@ impl Archive {
                 postcard::take_from_bytes(&body).context("it is in a newer format")?;
             // The checksum does not cover the mark.
             ensure!(
-                chain.is_empty() == (mark == *MARK),
+                chain.is_empty() == (mark == *UNCHAINED_SEGMENT),
                 damaged("it is damaged: its mark is wrong")
             );
             if !chain.is_empty() {
@@ -276,8 +273,7 @@ fn path(timeline: Uuid, name: SegmentName) -> String {
     format!("{}/{name}", folder(timeline))
 }
 
-const MARK: &[u8; 8] = b"QRLOGS01";
-const MARK_CHAINED: &[u8; 8] = b"QRLOGS02";
+const MARK: &[u8; 8] = b"QRLOGS02";
 /// The part of a mark before its version.
 const MARK_NAME_BYTES: usize = 6;
 

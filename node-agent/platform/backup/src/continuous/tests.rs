@@ -401,7 +401,7 @@ async fn changes_are_counted_by_folder_and_show_no_values() {
 }
 
 #[tokio::test]
-async fn stored_segment_keeps_its_name_and_bytes() {
+async fn stored_segment_keeps_its_name_and_bytes_and_reads_the_same_without_a_chain() {
     let mut site = Site::of("a b c");
     let version = ConfigVersion {
         version: 4,
@@ -412,16 +412,33 @@ async fn stored_segment_keeps_its_name_and_bytes() {
     site.log[1].change = ArchivedChange::Config(version.clone());
     site.log[2].change = ArchivedChange::Reencrypted(vec![version]);
     let file = site.segment(1..=3).await;
-    assert_eq!(file.file_name().unwrap(), "00000000000000000003-1-3000-45.log");
+    assert_eq!(file.file_name().unwrap(), "00000000000000000003-1-3000-47.log");
     let body = hex::decode(
         "10000000000000000000000000000000070103000301e80700016102d00f010405016303b81702010405016300",
     )
     .unwrap();
-    let crc = crc32c::crc32c(&body).to_le_bytes();
+    let stored = |mark: &[u8], body: &[u8]| {
+        let length = u32::try_from(body.len()).unwrap();
+        [
+            mark,
+            &crc32c::crc32c(body).to_le_bytes(),
+            &length.to_le_bytes(),
+            body,
+        ]
+        .concat()
+    };
     assert_eq!(
-        std::fs::read(file).unwrap(),
-        [&b"QRLOGS01"[..], &crc, &[45, 0, 0, 0], &body].concat()
+        std::fs::read(&file).unwrap(),
+        stored(b"QRLOGS02", &[&body[..], &[0, 0]].concat())
     );
+    std::fs::write(
+        file.with_file_name("00000000000000000003-1-3000-45.log"),
+        stored(b"QRLOGS01", &body),
+    )
+    .unwrap();
+    let names = site.archive.segments(site.group, 0).await.unwrap();
+    let read = async |at: usize| site.archive.segment(site.group, names[at]).await.unwrap().0;
+    assert_eq!(read(0).await, read(1).await);
 }
 
 #[tokio::test]
