@@ -65,6 +65,21 @@ fn read(file: &Path) -> anyhow::Result<Value> {
     Ok(serde_json::from_slice(&fs::read(file)?)?)
 }
 
+/// The changelog's step for an edge cache that lacks its store's client CA or revocation lists.
+fn protect_cache_like_members(disk: &Path) -> anyhow::Result<()> {
+    let (member, path) = (read(&disk.join("seeds.json"))?, disk.join("seeds-cache.json"));
+    let mut cache = read(&path)?;
+    if member["service"]["clientCaFile"].is_null() {
+        return Ok(());
+    }
+    for option in ["tls", "clientCaFile", "clientCrlFile"] {
+        if let Some(value) = member["service"].get(option) {
+            cache["service"][option] = value.clone();
+        }
+    }
+    Ok(fs::write(path, cache.to_string())?)
+}
+
 #[test]
 fn files_with_seeds_start_a_group_with_the_same_options() -> anyhow::Result<()> {
     with_files(|machines, service| {
@@ -80,6 +95,7 @@ fn files_with_seeds_start_a_group_with_the_same_options() -> anyhow::Result<()> 
             );
         }
         if service != ServiceKind::Adc {
+            protect_cache_like_members(&machines.disk(2))?;
             let _cache = start(machines, 2, "seeds-cache.json")?;
             await_ready(machines, 2)?;
         }

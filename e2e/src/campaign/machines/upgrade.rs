@@ -20,7 +20,7 @@ impl Campaign {
     /// [namespaces of its own](crate::namespace::isolate). `report` gets a line for each machine.
     ///
     /// # Errors
-    /// When an oracle fails, or the upgraded group does not use its newest format.
+    /// When an oracle fails, or the upgraded group refuses a change.
     pub fn upgrade(&self, is_cache_first: bool, report: impl Fn(&str)) -> anyhow::Result<()> {
         let mut rack = Rack::connect(self)?;
         rack.upgrade(is_cache_first, report)
@@ -121,12 +121,8 @@ impl Rack<'_> {
             let [always, cancelled] =
                 DEVICES.map(|device| request(&server, &format!("devices/mac-{device}"), &[]));
             let (always, cancelled) = (always?.1, cancelled?.1);
-            // cdc92fe8 has its own loader for the local disk.
-            let is_local = ["# The firmware", "loaders/disk-"]
-                .iter()
-                .any(|part| cancelled.contains(part));
             ensure!(
-                always.contains("profiles/menu") && is_local,
+                always.contains("profiles/menu") && cancelled.contains("# The firmware"),
                 "{always}, {cancelled}"
             );
             Ok(())

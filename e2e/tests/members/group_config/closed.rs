@@ -120,7 +120,7 @@ fn restore_without_the_former_secret_keeps_the_access_rules() -> anyhow::Result<
         for _ in 0..2 {
             fs::remove_dir_all(machines.data(1))?;
             machines.configure(1, &refusing("^key/").members(1).file(1))?;
-            machines.start_with(1, &["--restore-archive", ARCHIVE, "--restore-without-config"])?;
+            machines.start_with(1, &["--archive", ARCHIVE, "--restore-without-config"])?;
             machines.await_served(1, "public", b"public")?;
             ensure!(machines.serves(1, "keys/a", b"secret").is_err());
             machines.kill(1);
@@ -183,9 +183,10 @@ fn new_machine_without_the_client_ca_serves_nothing_until_most_members_lack_it()
         let read = |number: usize| curl(format!("http://10.0.0.{number}:2391/v1/kv/a?consistent=false"));
         reinstall(machines, 3)?;
         start_cache(machines, Setup::kv())?;
-        machines.await_alarm(3, Some("this machine lacks it"))?;
-        responds(read(3), 503)?;
-        machines.await_alarm(CACHE, Some("refuses other clients"))?;
+        for number in [3, CACHE] {
+            machines.await_alarm(number, Some("this machine lacks it"))?;
+            responds(read(number), 503)?;
+        }
         reinstall(machines, 2)?;
         [2, 3, CACHE]
             .into_iter()

@@ -22,7 +22,7 @@ use keys::{KeyReport, PeerKeys};
 use operator_api::config::{Deployment, ServiceKind};
 use operator_api::verdict::{ContinuousStatus, Finding, GroupOrigin, MemberReport, Verdict};
 use parking_lot::Mutex;
-use replication::{Node, NodeId, ReportError, Slowness};
+use replication::{Node, NodeId, Slowness};
 use tokio::sync::watch;
 
 use crate::config::{LiveConfig, Tally};
@@ -79,7 +79,7 @@ struct Shared {
     ports: own_ports::OwnPorts,
 }
 
-/// What members exchange. Older versions read only `member`.
+/// What members exchange.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 struct Report {
     #[serde(flatten)]
@@ -101,8 +101,6 @@ struct Report {
 enum Peer {
     /// Its last report, and the number of fetches that have failed since.
     Reported(Box<Report>, u32),
-    /// It runs a version without reports.
-    Older,
     Unreachable(String),
 }
 
@@ -200,7 +198,7 @@ impl Monitor {
         let peers = self.0.peers.lock();
         let parts = peers.values().filter_map(|peer| match peer {
             Peer::Reported(report, _) => part(report),
-            Peer::Older | Peer::Unreachable(_) => None,
+            Peer::Unreachable(_) => None,
         });
         parts.collect()
     }
@@ -230,7 +228,6 @@ impl Monitor {
                     tally.agreeing += usize::from(agree(&report.member, &report.files))
                 }
                 Peer::Unreachable(_) => tally.absent += 1,
-                Peer::Older => {}
             }
         }
         tally
@@ -269,6 +266,8 @@ impl Monitor {
                 caches.hear(report, true);
             }
         });
+        let caches = self.caches().clone();
+        observed.node.refuse_caches_if(move |name| caches.is_older(name));
         let probing = async {
             if !observed.is_witness {
                 self.0
@@ -345,17 +344,17 @@ impl Monitor {
         }
     }
 
-    fn record(&self, id: NodeId, fetched: Result<bytes::Bytes, ReportError>) {
+    fn record(&self, id: NodeId, fetched: Result<bytes::Bytes, String>) {
+        let fetched = fetched.and_then(|bytes| {
+            serde_json::from_slice(&bytes).map_err(|error| format!("its report is unreadable: {error}"))
+        });
         let mut peers = self.0.peers.lock();
         let peer = match (fetched, peers.remove(&id)) {
-            (Ok(bytes), _) => {
-                serde_json::from_slice(&bytes).map_or(Peer::Older, |report| Peer::Reported(report, 0))
-            }
-            (Err(ReportError::Unsupported), _) => Peer::Older,
+            (Ok(report), _) => Peer::Reported(report, 0),
             (Err(_), Some(Peer::Reported(report, failures))) if failures + 1 < FAILURES_MAX => {
                 Peer::Reported(report, failures + 1)
             }
-            (Err(ReportError::Unreachable(why)), _) => Peer::Unreachable(why),
+            (Err(why), _) => Peer::Unreachable(why),
         };
         if let Peer::Reported(report, 0) = &peer {
             if let Some(status) = report

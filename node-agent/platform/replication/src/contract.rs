@@ -3,7 +3,7 @@
 pub(crate) mod config;
 pub(crate) mod eligibility;
 pub(crate) mod errors;
-pub(crate) mod features;
+pub(crate) mod formats;
 pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod lineage;

@@ -34,11 +34,11 @@ mod transport;
 
 pub use contract::config::{
     CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, ExportTo,
-    KeepsConfig, KeyChange, ReadLabel, RestoreConfig,
+    KeyChange, ReadLabel, RestoreConfig,
 };
 pub use contract::eligibility::{Candidacy, DEFAULT_PRIORITY};
 pub use contract::errors::{MembershipError, ProposeError, ReadError, ServeError, StartError};
-pub use contract::features::{Feature, LOG_FORMAT};
+pub use contract::formats::{FORMAT_FLOOR, LOG_FORMAT, below_floor};
 pub use contract::group::{
     Identity, Leadership, LogEnd, MemberInfo, NodeId, NodeStatus, Peer, PeerOutage, Role, Slowness,
     Succession,
@@ -61,7 +61,6 @@ pub use membership::recovery::disk::RECOVERY_FAILED;
 pub use node::Node;
 pub use node::log_export::{Continuity, ExportError, ExportedLog};
 pub use node::replica::Replica;
-pub use node::reports::ReportError;
 pub use node::service::Service;
 pub use node::volatile::VolatileTable;
 pub use raft::leadership::Lease;

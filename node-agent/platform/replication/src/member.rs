@@ -136,6 +136,7 @@ pub(crate) struct Faults {
 }
 
 type HearCheckIn = Box<dyn Fn(&[u8]) + Send + Sync>;
+type IsOlderCache = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// What the service and the agent install once. They need the running node for that, so it starts without them.
 #[derive(Default)]
@@ -151,8 +152,9 @@ pub(crate) struct Hooks {
     pub(crate) restore_config: OnceLock<RestoreConfig>,
     pub(crate) note_restore: OnceLock<crate::storage::backup::NoteRestore>,
     pub(crate) check_in: OnceLock<HearCheckIn>,
-    /// The newest format that all edge caches read: 0 while that is unknown, and `None` if they do not count.
-    pub(crate) caches_format: watch::Sender<Option<u32>>,
+    /// The newest format that all edge caches read: 0 while that is unknown.
+    pub(crate) caches_format: watch::Sender<u32>,
+    pub(crate) is_older_cache: OnceLock<IsOlderCache>,
     pub(crate) export_config: OnceLock<ExportConfig>,
     pub(crate) read_label: OnceLock<ReadLabel>,
     /// `None` in a program that gives its service fixed options, and uses no configuration in the log.

@@ -77,21 +77,9 @@ impl Node {
     /// When the directory or the port cannot be used, or the log cannot be read for another
     /// reason than corruption.
     pub async fn start<S: State>(options: NodeOptions) -> Result<(Self, Replica<S>), StartError> {
-        Self::start_with_caches(options, false).await
-    }
-
-    /// Like [`Node::start`]. With `awaits_caches`, an upgraded group uses no newer log format than
-    /// [`Node::set_caches_format`] allows.
-    ///
-    /// # Errors
-    /// As [`Node::start`].
-    pub async fn start_with_caches<S: State>(
-        options: NodeOptions,
-        awaits_caches: bool,
-    ) -> Result<(Self, Replica<S>), StartError> {
         let alarm = take_pending_step::<S>(&options).await?;
         let state = Applied::<S>::new();
-        let (member, runtime) = start_boxed(options, S::SERVICE, state.clone(), awaits_caches).await?;
+        let (member, runtime) = start_boxed(options, S::SERVICE, state.clone()).await?;
         if let Some(alarm) = alarm {
             member.set_alarm(alarm);
         }
@@ -462,7 +450,6 @@ fn start_boxed(
     options: NodeOptions,
     service: &'static str,
     state: Arc<dyn Machine>,
-    awaits_caches: bool,
 ) -> BoxFuture<'static, Result<(Arc<Member>, RaftRuntime), StartError>> {
-    Box::pin(start(options, service, state, awaits_caches))
+    Box::pin(start(options, service, state))
 }

@@ -8,6 +8,7 @@ pub(crate) mod data_dir;
 pub(crate) mod envelope;
 pub(crate) mod facts;
 pub(crate) mod inventory;
+pub(crate) mod legacy;
 pub(crate) mod log_hash;
 pub(crate) mod log_store;
 pub(crate) mod progress;

@@ -80,10 +80,7 @@ impl Admin {
                     return ErrorResponse::NotLeader(self.control.status().leader);
                 }
                 ChangeError::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
-                ChangeError::Managed
-                | ChangeError::Log(ConfigError::Outdated(_) | ConfigError::Unsupported) => {
-                    StatusCode::CONFLICT
-                }
+                ChangeError::Managed | ChangeError::Log(ConfigError::Outdated(_)) => StatusCode::CONFLICT,
                 ChangeError::Log(ConfigError::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
                 ChangeError::Log(ConfigError::Propose(ProposeError::StorageFull)) => {
                     StatusCode::INSUFFICIENT_STORAGE

@@ -8,7 +8,7 @@ use operator_api::admin::config::{
 use operator_api::config::group::{GroupConfig, STORED, Scope};
 use operator_api::config::read_rules::ReadRules;
 use operator_api::config::{Declaration, Deployment};
-use replication::{ConfigError, Feature};
+use replication::ConfigError;
 
 use crate::config::effective::{Effective, Part};
 use crate::config::effects::effects;
@@ -41,23 +41,16 @@ impl LiveConfig {
         let is_managed = request.config.as_ref().is_some_and(|config| config.is_managed);
         self.check_manager(is_managed)?;
         let prepare = move |live: &Self, next: &mut Version| {
-            let is_stored = live.node().supports(Feature::ConfigWriters);
             let (current, mut writers) = live.or_own_files(next).unwrap_or_default();
             let Some(config) = request.config else {
                 let (config, writers) = live.or_own_files(&Version::default())?;
                 live.check_addresses(&config, &current)?;
-                (next.config, next.writers, next.rollback) =
-                    (is_stored.then_some(config), writers, Rollback::No);
+                (next.config, next.writers, next.rollback) = (Some(config), writers, Rollback::No);
                 return Ok(());
             };
             let config = live.validated(config, &current, false)?;
             live.check_addresses(&config, &current)?;
-            // The operator stores nothing while the pods' own files say the same, so that older versions can still run.
-            let is_needless = is_managed
-                && !is_stored
-                && live.node().config().borrow().version() == 0
-                && live.equals_own_files(&config);
-            if !is_needless && next.config.as_ref() != Some(&config) {
+            if next.config.as_ref() != Some(&config) {
                 writers.replace(config.changes(&current));
                 next.writers = if is_managed {
                     Writers::default()
@@ -339,13 +332,6 @@ impl LiveConfig {
             files: config.files,
             ..GroupConfig::of_member(&wanted.config, config.is_managed)
         })
-    }
-
-    fn equals_own_files(&self, config: &GroupConfig) -> bool {
-        let own = self.0.own.borrow().clone();
-        let wanted = Effective::of(&own, Some(config), &Writers::default(), Part::Member)
-            .and_then(|wanted| wanted.exported(true));
-        matches!((wanted, self.own_files(true)), (Ok(wanted), Ok(own)) if wanted == own)
     }
 }
 

@@ -6,7 +6,6 @@
 use anyhow::ensure;
 use operator_api::config::group::GroupConfig;
 use operator_api::config::read_rules::ReadRules;
-use replication::Feature;
 
 use crate::config::change::ChangeError;
 use crate::config::effective::Part;
@@ -52,10 +51,6 @@ impl LiveConfig {
 
     /// Adds `sets` to the former rules of `next`.
     pub(super) fn keep_rules(&self, next: &mut Version, mut sets: Vec<ReadRules>) -> anyhow::Result<()> {
-        ensure!(
-            sets.is_empty() || self.node().supports(Feature::FormerRules),
-            "keeping former rules needs all members and edge caches upgraded"
-        );
         ReadRules::retain_distinct(&mut sets, next.config.as_ref().unwrap_or(&GroupConfig::default()));
         next.former_rules.extend(sets);
         // A kept set stays also while it equals the present rules, which may change again.
@@ -80,9 +75,7 @@ impl LiveConfig {
         let moved = Vec::from_iter(names.filter(|name| {
             prefix_of(before, name) != prefix_of(&after, name) && self.has_stray_files(name, &after)
         }));
-        let Some(mut set) =
-            ReadRules::of(before).filter(|_| !moved.is_empty() && self.node().supports(Feature::FormerRules))
-        else {
+        let Some(mut set) = ReadRules::of(before).filter(|_| !moved.is_empty()) else {
             return Ok(());
         };
         if let [only] = moved[..] {

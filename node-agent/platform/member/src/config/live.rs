@@ -376,8 +376,7 @@ impl LiveConfig {
             crate::config::protections::check(&self.own(), &written).map(drop)?;
         }
         let (wanted, stored) = self.wanted(newest)?;
-        // Earlier releases let an edge cache do without them, so it only raises an alarm.
-        if self.0.part == Part::Member && !stored.required.is_empty() {
+        if self.0.part != Part::Witness && !stored.required.is_empty() {
             let own = crate::config::protections::of_machine(&self.own(), &stored.required);
             let mut lacking = stored.required.difference(&own);
             if let Some(option) =

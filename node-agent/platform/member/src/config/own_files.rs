@@ -8,7 +8,7 @@ use operator_api::MemberConfig;
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
 use operator_api::config::group::GroupConfig;
-use replication::{CONFIG_VERSIONS_MAX, Feature, NoRules};
+use replication::{CONFIG_VERSIONS_MAX, NoRules};
 use tokio::time::Instant;
 
 use crate::config::credentials::revives;
@@ -146,14 +146,8 @@ impl LiveConfig {
         {
             return None;
         }
-        // Members of 693aa96 compare a hub's certificate too.
-        let per_machine = &PER_MACHINE[if self.node().supports(Feature::ConfigWriters) {
-            0
-        } else {
-            2
-        }..];
         match self.effective().exported(false) {
-            Ok(running) => Some(shared_digests(&running, per_machine, &|text| {
+            Ok(running) => Some(shared_digests(&running, &PER_MACHINE, &|text| {
                 self.keys().digest(text)
             })),
             // A file that is being replaced may be unreadable for a moment.

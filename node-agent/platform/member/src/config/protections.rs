@@ -15,7 +15,7 @@ use operator_api::config::Lapse;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::config::effective::{FILE_BYTES_MAX, Part, read_own_files};
+use crate::config::effective::{FILE_BYTES_MAX, read_own_files};
 use crate::config::effects::{CLIENT_CA, USERS};
 use crate::config::{ChangeError, LiveConfig};
 
@@ -95,23 +95,18 @@ pub(super) fn revoked(digest: u64) -> String {
 }
 
 impl LiveConfig {
-    /// Takes the digest of the certificates that this machine revokes. Returns an alarm while most members revoke others,
-    /// or have a client CA that this edge cache lacks.
+    /// Takes the digest of the certificates that this machine revokes. Returns an alarm while most members revoke others.
     pub fn compare_revocations(&self, digest: Option<u64>) -> Option<String> {
-        let (mut since, is_cache) = (None, self.0.part == Part::Cache);
-        let lacks_ca = is_cache
-            && self.own().service.kind().has_client_ca()
-            && self.own().service.client_ca_file().is_none();
+        let mut since = None;
         self.0.state.send_if_modified(|state| {
             let required = &state.version.required;
-            let revokes_others = digest.map_or(is_cache, |own| !required.contains(&revoked(own)));
             let differs =
-                required.contains(CRL) && revokes_others || required.contains(CLIENT_CA) && lacks_ca;
+                required.contains(CRL) && digest.is_some_and(|own| !required.contains(&revoked(own)));
             since = differs.then(|| state.revocations_differ.unwrap_or_else(Instant::now));
             (state.revocations, state.revocations_differ) = (digest, since);
             false
         });
-        let alarm = "this machine refuses other clients than most members: give all of them a client CA and the same revocation lists";
+        let alarm = "this machine refuses other clients than most members: give all of them the same revocation lists";
         (since?.elapsed() >= LISTS_GRACE).then(|| alarm.to_owned())
     }
 

@@ -3,7 +3,6 @@
 
 use anyhow::ensure;
 use operator_api::admin::config::{ApplyConfig, EditConfig, Writer};
-use replication::Feature;
 
 use crate::config::change::ChangeError;
 use crate::config::live::LiveConfig;
@@ -57,10 +56,6 @@ impl LiveConfig {
         }
         let to = self.node().config().borrow().version();
         if let Some(seconds) = try_seconds {
-            ensure!(
-                self.node().supports(Feature::ConfigWriters),
-                "--try needs all members and edge caches upgraded"
-            );
             return Ok(Rollback::UnlessConfirmed {
                 to,
                 at_ms: self.node().wall_ms() + u64::from(seconds) * 1000,

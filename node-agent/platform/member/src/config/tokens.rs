@@ -2,7 +2,6 @@
 
 use anyhow::ensure;
 use operator_api::admin::tokens::AdminToken;
-use replication::Feature;
 
 use crate::config::change::ChangeError;
 use crate::config::live::LiveConfig;
@@ -73,10 +72,6 @@ impl LiveConfig {
             };
             let mut listed = before.clone();
             change(&mut listed)?;
-            ensure!(
-                listed.len() <= before.len() || live.node().supports(Feature::ConfigWriters),
-                "tokens need all members and edge caches upgraded"
-            );
             if listed != before {
                 next.tokens = Tokens { group, listed };
             }

@@ -20,7 +20,7 @@ pub(super) struct Version {
     pub(super) comment: String,
     /// The options that differ from the version before.
     pub(super) changed: Vec<String>,
-    /// Since log format 9, like the following fields. Older members ignore them.
+    /// Since log format 9, like the following fields.
     #[serde(default)]
     pub(super) writers: Writers,
     #[serde(default)]
@@ -30,7 +30,7 @@ pub(super) struct Version {
     /// Since log format 14; see `former_rules.rs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former_rules: Vec<ReadRules>,
-    /// Since log format 15: the options of each machine that every member must have; see `protections.rs`.
+    /// Since log format 15: the options of each machine that every member and edge cache must have; see `protections.rs`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) required: BTreeSet<String>,
 }

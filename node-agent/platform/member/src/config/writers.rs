@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub(super) const KIND: &str = "service.kind";
 pub(super) const SOURCES: &str = "service.sources";
 
-/// The default is that of a version of commit 693aa96, in which `config apply` decided all options.
+/// The default is that of a version from before log format 9, in which `config apply` decided all options.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Writers {

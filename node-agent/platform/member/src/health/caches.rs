@@ -12,7 +12,7 @@ use operator_api::config::Deployment;
 use operator_api::verdict::{Finding, Reason};
 use parking_lot::Mutex;
 use replication::edge::UpstreamLink;
-use replication::{Feature, LOG_FORMAT, Node};
+use replication::{FORMAT_FLOOR, LOG_FORMAT, Node, below_floor};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -26,10 +26,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// How long the members listen for older caches once they all read a new format. The member that was upgraded last may be
 /// the only one that a cache has talked to, and caches retry each second.
 const LISTENS_FOR: Duration = Duration::from_secs(10);
-/// The format of a cache that sends no reports, as those of 693aa96 do.
-const UNREPORTED_FORMAT: u32 = Feature::AtomicSourceChanges.format();
-/// The format of a cache whose reports state none, as those of cdc92fe8 do.
-const UNSTATED_FORMAT: u32 = Feature::DeclaredRecords.format();
+/// A cache that polls for this long without a report is below the format floor, because later versions report every 5 s.
+const UNREPORTED_MAX: Duration = Duration::from_mins(1);
+/// What members of the previous release pass on as the format of a cache whose first report is still to come.
+const NO_REPORT_YET: u32 = 6;
 /// Maximum number of caches that the verdict covers.
 const CACHES_MAX: usize = 256;
 /// Maximum length of a cache's name, and of its problems, in bytes.
@@ -50,7 +50,7 @@ pub(super) struct CheckIn {
     problems: String,
     /// The time since a member received this.
     age: Duration,
-    /// The newest log format of its version.
+    /// The newest log format of its version. Only a cache below the floor states none.
     format: Option<u32>,
 }
 
@@ -119,16 +119,17 @@ struct Heard {
     at: Option<Instant>,
     problems: String,
     is_direct: bool,
-    /// 0 if it is unknown.
-    format: u32,
-    /// When this member first heard of the cache.
-    first: Option<Instant>,
+    /// `None` until the first report.
+    format: Option<u32>,
+    /// For how long the cache has polled this member before its first report.
+    unreported: Duration,
 }
 
 impl Heard {
-    /// Whether the cache has only made requests so far, and its first report may still come.
-    fn may_report(&self) -> bool {
-        self.format == UNREPORTED_FORMAT && self.first.is_some_and(|first| first.elapsed() < SILENCE_MAX / 2)
+    /// Whether the cache runs, and is below the format floor.
+    fn is_older(&self) -> bool {
+        let is_overdue = self.unreported >= UNREPORTED_MAX;
+        self.age().is_some() && self.format.map_or(is_overdue, |format| format < FORMAT_FLOOR)
     }
 
     /// `None` if the cache is missing.
@@ -159,34 +160,45 @@ impl Caches {
     }
 
     /// Records a report, which has come from the cache itself if `is_direct`.
-    pub(super) fn hear(&self, mut report: CheckIn, is_direct: bool) {
-        for text in [&mut report.name, &mut report.problems] {
-            *text = base::printable(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
+    pub(super) fn hear(&self, report: CheckIn, is_direct: bool) {
+        if report.format == Some(NO_REPORT_YET) {
+            return;
         }
-        let (mut known, at) = (self.known.lock(), Instant::now().checked_sub(report.age));
-        if known.get(&report.name).map_or(known.len() < CACHES_MAX, |heard| {
-            // A cache's own report counts for more than the fact that it has made a request.
-            let is_reported = report.format != Some(UNREPORTED_FORMAT);
-            if is_reported != (heard.format > UNREPORTED_FORMAT) {
-                return is_reported;
+        let at = Instant::now().checked_sub(report.age);
+        self.update(&report.name, |heard| {
+            let is_newer = heard
+                .at
+                .is_none_or(|before| Some(before + CHECK_IN_INTERVAL / 2) < at);
+            if is_direct || is_newer || heard.format.is_none() {
+                (heard.at, heard.is_direct) = (at, is_direct);
+                (heard.problems, heard.format) = (shortened(&report.problems), report.format.or(Some(0)));
             }
-            is_direct
-                || heard
-                    .at
-                    .is_none_or(|before| Some(before + CHECK_IN_INTERVAL / 2) < at)
-        }) {
-            let first = known.get(&report.name).and_then(|heard| heard.first).or(at);
-            known.insert(
-                report.name,
-                Heard {
-                    at,
-                    first,
-                    problems: report.problems,
-                    format: report.format.unwrap_or(UNSTATED_FORMAT),
-                    is_direct,
-                },
-            );
+        });
+    }
+
+    /// Records that a cache has polled this member for another `interval`.
+    fn hear_poll(&self, name: &str, interval: Duration) {
+        self.update(name, |heard| {
+            if heard.format.is_none() {
+                (heard.at, heard.is_direct) = (Some(Instant::now()), true);
+                heard.unreported += interval;
+            }
+        });
+    }
+
+    fn update(&self, name: &str, change: impl FnOnce(&mut Heard)) {
+        let (mut known, name) = (self.known.lock(), shortened(name));
+        if known.len() < CACHES_MAX || known.contains_key(&name) {
+            change(known.entry(name).or_default());
         }
+    }
+
+    /// Whether the cache of this name is below the format floor.
+    pub(super) fn is_older(&self, name: &str) -> bool {
+        self.known
+            .lock()
+            .get(&shortened(name))
+            .is_some_and(Heard::is_older)
     }
 
     /// The reports to pass on. Hearsay is left out, because each hop would make it look younger.
@@ -199,7 +211,7 @@ impl Caches {
                     age: heard.age().filter(|age| *age < SILENCE_MAX / 2)?,
                     name: name.clone(),
                     problems: heard.problems.clone(),
-                    format: Some(heard.format),
+                    format: Some(heard.format.or(heard.is_older().then_some(0))?),
                 })
             })
             .collect()
@@ -210,39 +222,41 @@ impl Caches {
         let (mut of_members, mut listened) = (0, Duration::ZERO);
         loop {
             base::next_tick(super::REPORT_INTERVAL).await;
-            for (cache, _) in node.edge_caches().into_iter().filter(|(_, idle)| idle.is_zero()) {
-                self.hear(
-                    CheckIn {
-                        name: cache.name,
-                        format: Some(UNREPORTED_FORMAT),
-                        ..CheckIn::default()
-                    },
-                    true,
-                );
+            // A member that is not ready takes no reports, so a missing one proves nothing.
+            let is_ready = node.status().ready;
+            for (cache, idle) in node.edge_caches() {
+                // A refused cache pauses between its polls.
+                if is_ready && (idle.is_zero() || idle < CHECK_IN_INTERVAL && self.is_older(&cache.name)) {
+                    self.hear_poll(&cache.name, super::REPORT_INTERVAL);
+                }
             }
             if std::mem::replace(&mut of_members, node.members_format()) != of_members {
                 listened = Duration::ZERO;
-            } else if listened < LISTENS_FOR && node.status().ready {
+            } else if listened < LISTENS_FOR && is_ready {
                 listened += super::REPORT_INTERVAL;
             }
-            let mut known = self.known.lock();
-            known.retain(|_, heard| self.file.is_some() || heard.age().is_some());
-            let oldest = known
-                .values()
-                .map(|heard| heard.format.max(UNREPORTED_FORMAT))
-                .fold(of_members, u32::min);
+            let oldest = self.oldest_format().min(of_members);
             if listened >= LISTENS_FOR {
                 node.set_caches_format(oldest);
             }
         }
     }
 
+    /// The newest format that all known caches read. One without a report allows nothing above the floor.
+    fn oldest_format(&self) -> u32 {
+        let mut known = self.known.lock();
+        known.retain(|_, heard| self.file.is_some() || heard.age().is_some());
+        let formats = known.values().map(|heard| heard.format.unwrap_or(FORMAT_FLOOR));
+        formats.min().unwrap_or(u32::MAX)
+    }
+
     /// The findings of a group that uses the log format `format`, and whose members all read `of_members`.
     pub(super) fn findings(&self, format: u32, of_members: u32) -> Vec<Finding> {
         let known = self.known.lock();
         let findings = known.iter().filter_map(|(name, heard)| match heard.age() {
-            Some(_) if heard.may_report() => None,
-            Some(_) if heard.format < format => {
+            Some(_) if heard.is_older() => Some(Reason::CacheAlarm.finding(below_floor(&format!("the edge cache {name}")))),
+            Some(_) if heard.format.is_none() => None,
+            Some(_) if heard.format < Some(format) => {
                 let problem = format!(
                     "the edge cache {name} is older than the group's log format, so it may ignore access rules and boot profiles"
                 );
@@ -252,7 +266,7 @@ impl Caches {
                 let problem = format!(
                     "the edge cache {name} runs an older version, so the features after log format {format} wait"
                 );
-                (heard.format < of_members).then(|| Reason::OlderCache.finding(problem))
+                (heard.format < Some(of_members)).then(|| Reason::OlderCache.finding(problem))
             }
             Some(_) => Some(Reason::CacheAlarm.finding(format!("the edge cache {name} needs help: {}", heard.problems))),
             None if name == LOST_NAMES => {
@@ -292,35 +306,70 @@ impl Caches {
     }
 }
 
+fn shortened(text: &str) -> String {
+    base::printable(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn report(format: Option<u32>) -> CheckIn {
+        CheckIn {
+            name: "edge".to_owned(),
+            format,
+            ..CheckIn::default()
+        }
+    }
+
+    fn reasons(caches: &Caches, of_group: u32, of_members: u32) -> String {
+        String::from_iter(
+            caches
+                .findings(of_group, of_members)
+                .into_iter()
+                .map(|finding| finding.reason),
+        )
+    }
+
     #[test]
-    fn cache_that_is_older_than_the_groups_format_degrades_it_once_a_report_is_overdue() {
-        let reasons = |format, age, of_group| {
-            let caches = Caches::from_file(None);
-            caches.hear(
-                CheckIn {
-                    format,
-                    age,
-                    ..CheckIn::default()
-                },
-                true,
-            );
-            String::from_iter(
-                caches
-                    .findings(of_group, LOG_FORMAT)
-                    .into_iter()
-                    .map(|finding| finding.reason),
+    fn cache_below_the_floor_is_refused_and_degrades_the_group_until_its_upgrade() {
+        let caches = Caches::from_file(None);
+        let state = || {
+            (
+                caches.is_older("edge"),
+                reasons(&caches, FORMAT_FLOOR, FORMAT_FLOOR),
             )
         };
-        let (unreported, overdue) = (Some(UNREPORTED_FORMAT), SILENCE_MAX / 2);
-        assert_eq!(reasons(unreported, Duration::ZERO, LOG_FORMAT), "");
-        assert_eq!(reasons(unreported, overdue, LOG_FORMAT), "CacheAlarm");
-        assert_eq!(reasons(None, Duration::ZERO, LOG_FORMAT), "CacheAlarm");
-        assert_eq!(reasons(None, Duration::ZERO, UNSTATED_FORMAT), "OlderCache");
-        assert_eq!(reasons(Some(LOG_FORMAT), Duration::ZERO, LOG_FORMAT), "");
+        let (served, refused) = ((false, String::new()), (true, "CacheAlarm".to_owned()));
+        caches.hear(report(Some(NO_REPORT_YET)), false);
+        caches.hear_poll("edge", UNREPORTED_MAX / 2);
+        assert_eq!((state(), caches.direct().len()), (served.clone(), 0));
+        caches.hear_poll("edge", UNREPORTED_MAX / 2);
+        assert_eq!((state(), caches.direct().len()), (refused.clone(), 1));
+        for (format, expected) in [
+            (Some(FORMAT_FLOOR), served),
+            (None, refused.clone()),
+            (Some(14), refused),
+        ] {
+            caches.hear(report(format), true);
+            assert_eq!(state(), expected, "{format:?}");
+        }
+    }
+
+    #[test]
+    fn known_cache_holds_the_next_format_back() {
+        let (caches, next) = (Caches::from_file(None), FORMAT_FLOOR + 1);
+        caches.hear_poll("edge", Duration::ZERO);
+        assert_eq!(caches.oldest_format(), FORMAT_FLOOR);
+        caches.hear(report(Some(FORMAT_FLOOR)), true);
+        assert_eq!(caches.oldest_format(), FORMAT_FLOOR);
+        assert_eq!(reasons(&caches, FORMAT_FLOOR, next), "OlderCache");
+        assert_eq!(reasons(&caches, next, next), "CacheAlarm");
+        caches.hear(report(Some(next)), true);
+        assert_eq!(
+            (caches.oldest_format(), reasons(&caches, next, next)),
+            (next, String::new())
+        );
     }
 
     #[test]

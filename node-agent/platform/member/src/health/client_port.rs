@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use operator_api::config::Deployment;
 use operator_api::verdict::MemberReport;
-use replication::Feature;
 use tokio::time::Instant;
 
 use super::probe::{self, Port};

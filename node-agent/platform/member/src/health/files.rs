@@ -12,8 +12,10 @@ use crate::health::Monitor;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FilesReport {
-    /// The votes of each edit. Members of cdc92fe8 state only `edits`, which has all of them together.
+    /// The votes of each edit.
     whole_edits: Vec<Digests>,
+    /// All of them together. Only members of the previous release read it.
+    #[serde(skip_deserializing)]
     edits: Digests,
     /// See [`crate::config::Comparison::stale`].
     pub stale: Digests,
@@ -29,7 +31,7 @@ impl FilesReport {
         let is_unedited =
             |(option, digest)| self.stale.get(option).or(self.overridden.get(option)) == Some(digest);
         self.whole_edits.contains(&edit.votes)
-            || self.edits == edit.votes
+            || Digests::from_iter(self.whole_edits.iter().flat_map(Clone::clone)) == edit.votes
             || edit.is_revocation && edit.votes.iter().all(is_unedited)
     }
 }

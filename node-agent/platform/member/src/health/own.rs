@@ -142,7 +142,7 @@ impl Monitor {
             .filter(|away| away.lasts >= super::REPORT_INTERVAL);
         away.map(|away| away.why.clone())
             .or_else(|| match self.0.peers.lock().get(&member.id) {
-                Some(Peer::Reported(..) | Peer::Older) => None,
+                Some(Peer::Reported(..)) => None,
                 Some(Peer::Unreachable(why)) => Some(why.clone()),
                 None => Some("it has not been asked yet".to_owned()),
             })

@@ -7,7 +7,7 @@ use std::time::Duration;
 use admin_client::{AdminClient, ClientError};
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
-use replication::{ConfigError, Feature};
+use replication::ConfigError;
 use tokio::time::{Instant, sleep};
 
 use crate::config::{ChangeError, LiveConfig};
@@ -113,7 +113,6 @@ async fn require_protections(live: &LiveConfig, monitor: &Monitor) {
     let known = own.iter().chain(required).chain(others.iter().flatten());
     let wanted = BTreeSet::from_iter(known.filter(is_wanted).cloned());
     if wanted != *required
-        && live.node().supports(Feature::RequiredProtections)
         && let Err(error @ ChangeError::Invalid(_)) = live.require(wanted).await
     {
         tracing::warn!(%error, "cannot record what the members require of clients; retrying");
@@ -123,14 +122,14 @@ async fn require_protections(live: &LiveConfig, monitor: &Monitor) {
 
 /// Returns why the members' files cannot be stored. The group counts as having at least `size` members.
 async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool, size: usize) -> Option<String> {
-    let (node, own) = (live.node(), live.compared().running.clone());
+    let own = live.compared().running.clone();
     let is_agreed = is_local
         || live.has_checked_files()
         || own.is_some()
             && monitor
                 .tally(size, |other, _| other.options == own)
                 .is_majority(false);
-    if live.is_of_group() || !(is_agreed && node.supports(Feature::ConfigWriters)) {
+    if live.is_of_group() || !is_agreed {
         return None;
     }
     // A group without options begins with those of its leader's files.

@@ -186,11 +186,7 @@ pub(crate) struct Replaced(String);
 /// Starts the Raft node, and determines the member's configuration from its log.
 pub async fn start_node<S: State>(setup: &Setup) -> anyhow::Result<(Node, Replica<S>, LiveConfig)> {
     let (config, timing) = (&setup.own, crate::config::timing(&setup.own));
-    // `local` starts its edge caches from the same binary.
-    let awaits_caches = config.cache.is_none()
-        && config.service.kind().has_caches()
-        && config.deployment() != operator_api::config::Deployment::Local;
-    let (node, replica) = Node::start_with_caches::<S>(node_options(config, timing), awaits_caches)
+    let (node, replica) = Node::start::<S>(node_options(config, timing))
         .await
         .map_err(|error| anyhow!(error).context(format!("starting member {}", config.name)))?;
     // Check whether disaster recovery has replaced this group before the service runs. Otherwise two old members that

@@ -62,7 +62,7 @@ pub type ReadLabel = fn(&[u8]) -> Option<Vec<u8>>;
 /// Where an exported configuration goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExportTo {
-    /// An edge cache, which may run an older version.
+    /// An edge cache.
     EdgeCache,
     /// A backup.
     Backup,
@@ -77,19 +77,10 @@ pub enum ConfigError {
     /// The configuration has this many bytes.
     #[error("the configuration has {0} bytes, but the limit is {CONFIG_BYTES_MAX}")]
     TooLarge(usize),
-    /// A member may be unable to read the log entry.
-    #[error(
-        "a member runs an older version, or has not responded since the leader started: upgrade all members first"
-    )]
-    Unsupported,
     /// The log entry was not committed, or its outcome is unknown.
     #[error(transparent)]
     Propose(ProposeError),
 }
-
-/// Decides whether a restored group keeps the configuration in its backup, given the newest version. An error stops
-/// the restore.
-pub type KeepsConfig = Arc<dyn Fn(&ConfigVersion) -> Result<bool, String> + Send + Sync>;
 
 /// Turns the configuration in a backup, which may be empty, into the versions that the restored group begins with. An error
 /// stops the restore until its next attempt. It runs on a blocking thread.

@@ -42,12 +42,6 @@ pub trait State: Default + Send + Sync + 'static {
     /// the log, so [`State::apply`] may use it. It is set before each command, and does not belong in a snapshot.
     fn set_wall_offset(&mut self, _offset_ms: i64) {}
 
-    /// The log format that a member must read to hold this state. It stands in for the group's format in a log from before
-    /// format 13, which does not record it. It is called after each entry, so it must be cheap.
-    fn format(&self) -> u32 {
-        0
-    }
-
     /// Whether [`State::apply`] may need more than a few milliseconds for this command. It then runs on a separate
     /// thread, so that heartbeats continue. A needless `true` costs two thread switches.
     fn may_take_long(&self, _at: LogTime, _command: &Self::Command) -> bool {

@@ -7,7 +7,7 @@
 //! The link may be slow, lossy, or down for minutes. So its timeouts are longer than those between members, and a
 //! request fails over to the next seed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -18,12 +18,13 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
-use tonic::Status;
 use tonic::transport::Channel;
-use tracing::warn;
+use tonic::{Code, Status};
+use tracing::{error, warn};
 use uuid::Uuid;
 
 use crate::contract::config::ConfigVersion;
+use crate::contract::formats::below_floor;
 use crate::contract::group::NodeId;
 use crate::contract::health::Health;
 use crate::contract::messages::{AskError, ReplyStream};
@@ -80,6 +81,8 @@ struct LinkState {
     channels: Mutex<BTreeMap<ConnectionKey, Channel>>,
     /// The group whose files or keys the cache holds, if it is known.
     followed: Mutex<Option<Uuid>>,
+    /// The seeds whose last watch of the configuration has shown them to be below the format floor.
+    older: Mutex<BTreeSet<usize>>,
     accepted: Notify,
     drains: Drains,
 }
@@ -106,6 +109,7 @@ impl UpstreamLink {
             window,
             at: AtomicUsize::new(first),
             followed: Mutex::new(followed),
+            older: Mutex::default(),
             accepted: Notify::new(),
             drains: Drains::default(),
             is_per_stream: AtomicBool::default(),
@@ -218,15 +222,14 @@ impl UpstreamLink {
     }
 
     /// Records that the cache copies its files or keys from `group`, and clears the alarm of
-    /// [`UpstreamLink::refuse_empty_group`]. `group` is `None` if the member runs an older version that does not report
-    /// it.
-    pub fn accept_group(&self, group: Option<Uuid>) {
+    /// [`UpstreamLink::refuse_empty_group`].
+    pub fn accept_group(&self, group: Uuid) {
         self.0.cache.health.well(FOLLOWED);
         self.0.accepted.notify_one();
         let former = self.followed_group();
-        let Some(group) = group.filter(|group| Some(*group) != former) else {
+        if former == Some(group) {
             return;
-        };
+        }
         if let Some(former) = former {
             warn!(%former, %group, "the seeds belong to a different group; this edge cache now follows that group");
         }
@@ -260,6 +263,10 @@ impl UpstreamLink {
         attempt: usize,
     ) -> Result<ConfigStream, String> {
         let at = self.0.at.load(Ordering::Relaxed).wrapping_add(attempt) % self.0.seeds.len();
+        self.watch_config_at(at, known).await
+    }
+
+    async fn watch_config_at(&self, at: usize, known: &ConfigVersion) -> Result<ConfigStream, String> {
         let channel = self.first_lane(at)?;
         let mut client = BootstrapClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let watch = ConfigWatch {
@@ -271,10 +278,26 @@ impl UpstreamLink {
             unix_ms: known.unix_ms,
         };
         let started = timeout(RESPONSE_TIMEOUT, client.watch_config(watch)).await;
-        let started = started.map_err(|_| late())?.map_err(|status| why(&status))?;
+        let started = match started.map_err(|_| late())? {
+            Ok(started) if started.metadata().contains_key(proto::HAS_CONFIG) => started,
+            Err(status) if status.code() != Code::Unimplemented => {
+                // The member may be restarting for its upgrade.
+                self.0.older.lock().remove(&at);
+                return Err(why(&status));
+            }
+            // No response to an edge cache states a format, but only older members lack this call or its metadata.
+            _ => {
+                let refusal = below_floor(&format!("the member at {}", self.0.seeds[at]));
+                if self.0.older.lock().insert(at) {
+                    error!("{refusal}");
+                }
+                return Err(refusal);
+            }
+        };
+        self.0.older.lock().remove(&at);
         let stated = started.metadata().get(proto::HAS_CONFIG);
         Ok(ConfigStream {
-            has_config: stated.map_or(Some(false), |stated| stated.to_str().ok()?.parse().ok()),
+            has_config: stated.and_then(|stated| stated.to_str().ok()?.parse().ok()),
             versions: started.into_inner(),
         })
     }
@@ -298,11 +321,7 @@ impl UpstreamLink {
             bytes,
             ..proto::Message::default()
         });
-        match timeout(CHECK_IN_TIMEOUT, sent).await {
-            // Members of 693aa96 take no reports.
-            Ok(Err(status)) => status.code() == tonic::Code::Unimplemented,
-            sent => sent.is_ok(),
-        }
+        matches!(timeout(CHECK_IN_TIMEOUT, sent).await, Ok(Ok(_)))
     }
 
     /// Shares the connection of the service's first lane, because each connection costs keepalives.
@@ -339,6 +358,10 @@ impl UpstreamLink {
     }
 
     async fn ask_at(&self, key: ConnectionKey, request: Question) -> Result<ReplyStream, String> {
+        if self.0.older.lock().contains(&key.0) {
+            // This fails until the member is upgraded.
+            self.watch_config_at(key.0, &ConfigVersion::default()).await?;
+        }
         let channel = match self.0.channels.lock().get(&key) {
             Some(channel) => channel.clone(),
             None => self.dial(&self.0.seeds[key.0])?,

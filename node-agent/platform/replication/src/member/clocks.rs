@@ -49,11 +49,18 @@ impl Member {
     /// Makes a leader's estimate of the log's clock final. Returns whether this member leads.
     pub(crate) fn settle_clock(&self, running: &Running) -> bool {
         let leads = matches!(*self.leader.office.borrow(), Leadership::Leader { .. });
-        if leads && !self.applied.clock().is_set() {
+        if leads {
+            self.settle_as_leader(running);
+        }
+        leads
+    }
+
+    /// Like [`Member::settle_clock`], for a caller that knows that this member leads.
+    pub(crate) fn settle_as_leader(&self, running: &Running) {
+        if !self.applied.clock().is_set() {
             self.tell_clock_the_members(running);
             self.clock(Clock::settle);
         }
-        leads
     }
 
     /// Adds this member's clocks to a response.
@@ -100,18 +107,8 @@ async fn follow_peer(member: &Member, running: &Running, peer: NodeId, address: 
         let (sent_us, response) = (uptime_us(), ask(running, peer, address).await);
         let leads = running.raft.server_metrics().borrow_watched().current_leader == Some(peer);
         let is_set = member.clock(|clock, now| {
-            // A member before log format 13 states no time, and so contradicts none.
-            let unstated = Reading {
-                wall_us: now.wall_us,
-                log_us: None,
-            };
             match response {
-                Some(metadata) => clock.hear(
-                    now,
-                    sent_us,
-                    (peer, leads),
-                    read_reading(&metadata).unwrap_or(unstated),
-                ),
+                Some(reading) => clock.hear(now, sent_us, (peer, leads), reading),
                 None => clock.retain(|id| id != peer),
             }
             clock.is_set()
@@ -125,10 +122,16 @@ async fn follow_peer(member: &Member, running: &Running, peer: NodeId, address: 
     }
 }
 
-async fn ask(running: &Running, peer: NodeId, address: &str) -> Option<MetadataMap> {
-    let mut client = running.peers.client(peer, address, Lane::Heartbeat).ok()?;
+/// Also finds an older peer before it leads or follows, and notices its upgrade: all that read the floor state their clocks.
+async fn ask(running: &Running, peer: NodeId, address: &str) -> Option<Reading> {
+    let mut client = running
+        .peers
+        .client_for_hello(peer, address, Lane::Heartbeat)
+        .ok()?;
     let response = timeout(READ_TIMEOUT, client.hello(proto::Empty {})).await;
-    Some(response.ok()?.ok()?.into_parts().0)
+    let reading = read_reading(response.ok()?.ok()?.metadata());
+    running.peers.set_older(peer, reading.is_none());
+    reading
 }
 
 fn write_reading(reading: Reading, metadata: &mut MetadataMap) {

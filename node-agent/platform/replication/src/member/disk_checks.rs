@@ -13,6 +13,7 @@ use crate::contract::repairs::Repaired;
 use crate::member::Member;
 use crate::member::remains::{Cause, Disk, Remains};
 use crate::storage::data_dir::{DataDir, StoredIdentity};
+use crate::storage::legacy;
 use crate::storage::replacement::{MEMBER_FILES, QUARANTINED_DIR, SET_ASIDE_DIR};
 use crate::storage::snapshot::{SnapshotData, SnapshotFile, describe_damage};
 
@@ -104,8 +105,7 @@ impl Member {
     }
 
     fn has_trace_of_group(&self) -> bool {
-        // Versions up to commit 693aa96 store a group's first snapshot before the identity.
-        let is_unborn = |name: &str| name == "snapshot" && self.data.has_mark("founding.json");
+        let is_unborn = |name| legacy::is_of_unborn_group(name, self.data.has_mark("founding.json"));
         let mut traces = MEMBER_FILES.into_iter().chain([QUARANTINED_DIR, SET_ASIDE_DIR]);
         traces.any(|name| self.data.has_mark(name) && !is_unborn(name))
     }

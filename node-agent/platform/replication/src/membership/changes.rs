@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::contract::errors::MembershipError;
+use crate::contract::formats::FORMAT_FLOOR;
 use crate::contract::group::{Identity, NodeId};
 use crate::edge::identity::is_cache;
 use crate::member::Member;
@@ -65,9 +66,10 @@ enum Suffrage {
 
 /// Refuses a learner of an older version. It would count towards the quorum, but could not store the log.
 fn expect_format(running: &Running, id: NodeId) -> Step<()> {
+    running.peers.admit(id).map_err(MembershipError::Invalid)?;
     let needed = running.applied.format();
     match running.capabilities.format_of(id) {
-        Some(stated) if stated < needed => Err(MembershipError::Invalid(format!(
+        Some(stated) if (FORMAT_FLOOR..needed).contains(&stated) => Err(MembershipError::Invalid(format!(
             "node {id} reads log formats up to {stated}, but the group uses {needed}: upgrade it"
         ))),
         _ => Ok(()),

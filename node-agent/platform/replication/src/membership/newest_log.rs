@@ -51,9 +51,8 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
 
 /// `None` if the entries cannot be read or stored, or an election has begun meanwhile.
 async fn copy(member: &Member, running: &Running, address: &str) -> Option<()> {
-    let (source, inventory) = Source::survey(member, address.to_owned(), running.identity.group_id, false)
-        .await
-        .ok()?;
+    let (source, inventory) =
+        Source::survey(member, address.to_owned(), running.identity.group_id, false).await?;
     let (Some(last), [runs]) = (inventory.log.last, &inventory.log.stretches[..]) else {
         return None;
     };

@@ -165,7 +165,7 @@ async fn find_successor(running: &Running) -> Option<Uuid> {
 
 /// The group of the member at `address`, if it rejects an RPC because it is in another group.
 async fn other_group(running: &Running, id: NodeId, address: String) -> Option<Uuid> {
-    let mut client = running.peers.client(id, &address, Lane::Bulk).ok()?;
+    let mut client = running.peers.client_for_hello(id, &address, Lane::Bulk).ok()?;
     let refusal = client.hello(proto::Empty {}).await.err()?;
     refusal.metadata().get(GROUP)?.to_str().ok()?.parse().ok()
 }

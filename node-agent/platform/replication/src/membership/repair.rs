@@ -15,7 +15,6 @@ use std::sync::Arc;
 use base::blocking;
 use futures::future::join_all;
 use tokio::sync::MutexGuard;
-use tonic::Code;
 use tracing::warn;
 
 use crate::contract::group::Identity;
@@ -205,14 +204,9 @@ async fn ask(member: &Member, remains: &Arc<Remains>, is_merging: bool) -> (Surv
         if calls.is_empty() {
             return (survey, sources);
         }
-        for response in join_all(calls).await {
-            match response {
-                Ok((source, inventory)) => {
-                    survey.add(inventory);
-                    sources.push(source);
-                }
-                Err(code) => survey.has_old_member |= code == Code::Unimplemented,
-            }
+        for (source, inventory) in join_all(calls).await.into_iter().flatten() {
+            survey.add(inventory);
+            sources.push(source);
         }
     }
 }

@@ -244,8 +244,8 @@ fn spawn_watchers(member: &Arc<Member>, running: &Running) {
         let views = [member.leader.office.clone(), member.leader.leadership.clone()];
         leadership::follow(
             running.raft.metrics(),
-            running.capabilities,
-            running.delays,
+            (running.capabilities, running.delays),
+            running.applied,
             running.lease,
             views,
         )

@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use crate::contract::config::{ConfigVersion, ExportTo};
 use crate::contract::errors::MembershipError;
+use crate::contract::formats::below_floor;
 use crate::contract::group::NodeId;
 use crate::member::Member;
 use crate::member::discovery::SeedDiscovery;
@@ -161,6 +162,14 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
             .await
             .map_err(|why| Status::unavailable(why.to_string()))?;
         let proto::Question { bytes, guest: report } = request.into_inner();
+        if let Some((report, is_older)) = report.as_ref().zip(self.member.hooks.is_older_cache.get())
+            && is_older(&report.name)
+        {
+            let refusal = below_floor(&format!("the edge cache {}", report.name));
+            // It stays listed, so that it stays known as an older one.
+            drop(self.member.edge_caches.receive(report.clone().into()));
+            return Err(Status::failed_precondition(refusal));
+        }
         let parts = answer(&self.member, bytes).await?;
         let active = report.and_then(|report| self.member.edge_caches.receive(report.into()));
         let parts = parts.map(move |part| {

@@ -12,11 +12,11 @@ use tracing::debug;
 
 use super::Node;
 use crate::contract::config::{
-    CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, ExportTo, KeepsConfig,
-    KeyChange, ReadLabel, RestoreConfig,
+    CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, ExportTo, KeyChange,
+    ReadLabel, RestoreConfig,
 };
 use crate::contract::errors::ProposeError;
-use crate::contract::features::Feature;
+use crate::contract::formats::FORMAT_FLOOR;
 use crate::contract::rules::{NoRules, RulesInForce};
 use crate::edge::upstream::UpstreamLink;
 use crate::member::commit::commit;
@@ -25,7 +25,7 @@ use crate::raft::clock::Clock;
 use crate::storage::codec;
 
 /// Initial and maximum delay before an edge cache watches its group's configuration again. The delay doubles while
-/// watches fail at once, as they do at members of older versions.
+/// watches fail at once.
 const WATCH_RETRY_MIN: Duration = Duration::from_millis(100);
 const WATCH_RETRY_MAX: Duration = Duration::from_secs(10);
 
@@ -62,19 +62,13 @@ impl Node {
         self.member.await_rules().await
     }
 
-    /// Whether every member and known edge cache reads the log format of `feature`.
-    #[must_use]
-    pub fn supports(&self, feature: Feature) -> bool {
-        self.group_format() >= feature.format()
-    }
-
-    /// The log format that the group uses; 0 outside a group.
+    /// See [`Replica::group_format`](crate::Replica::group_format).
     #[must_use]
     pub fn group_format(&self) -> u32 {
-        self.member.running().map_or(0, |running| running.group_format())
+        self.member.applied.format().max(FORMAT_FLOOR)
     }
 
-    /// The newest log format that all members are known to read; 0 outside a group.
+    /// The newest log format that all members are known to read; 0 outside a group. Only the leader knows more than the floor.
     #[must_use]
     pub fn members_format(&self) -> u32 {
         self.member
@@ -82,12 +76,10 @@ impl Node {
             .map_or(0, |running| running.members_format())
     }
 
-    /// States the newest log format that all edge caches read; see [`Node::start_with_caches`].
+    /// States the newest log format that all edge caches read. An upgraded group commits no newer one, and none above the
+    /// floor before the first call.
     pub fn set_caches_format(&self, format: u32) {
-        self.member
-            .hooks
-            .caches_format
-            .send_modify(|known| *known = known.and(Some(format)));
+        self.member.hooks.caches_format.send_replace(format);
     }
 
     /// Commits `bytes` as the next version of the group's configuration, if the version in force is still `follows`
@@ -112,9 +104,6 @@ impl Node {
         if next.bytes.len() > CONFIG_BYTES_MAX {
             return Err(ConfigError::TooLarge(next.bytes.len()));
         }
-        if !self.supports(Feature::GroupConfig) {
-            return Err(ConfigError::Unsupported);
-        }
         let stored = commit(&self.member, running, codec::config_proposal(follows, next)).await;
         stored.map_err(ConfigError::Propose)?
     }
@@ -123,14 +112,11 @@ impl Node {
     /// nothing. Only the leader can call this.
     ///
     /// # Errors
-    /// [`ConfigError::Unsupported`] and [`ConfigError::Propose`].
+    /// [`ConfigError::Propose`].
     pub fn change_keys<'a>(&'a self, change: &'a KeyChange) -> BoxFuture<'a, Result<bool, ConfigError>> {
         Box::pin(async move {
             let not_joined = ConfigError::Propose(ProposeError::NotLeader { leader: None });
             let running = self.member.running().ok_or(not_joined)?;
-            if !self.supports(Feature::DataKeys) {
-                return Err(ConfigError::Unsupported);
-            }
             commit(&self.member, running, codec::keys_proposal(change))
                 .await
                 .map_err(ConfigError::Propose)
@@ -151,18 +137,6 @@ impl Node {
     /// group is bootstrapped. Only the first call has an effect.
     pub fn restore_config_with(&self, restore: RestoreConfig) {
         self.member.hooks.restore_config.get_or_init(|| restore);
-    }
-
-    /// Like [`Node::restore_config_with`], for a choice between all of the backup's configuration and none.
-    pub fn restore_config_if(&self, keeps: KeepsConfig) {
-        self.restore_config_with(std::sync::Arc::new(move |history| {
-            let is_kept = history.newest().map_or(Ok(true), |newest| keeps(newest))?;
-            Ok(if is_kept {
-                history.versions().to_vec()
-            } else {
-                Vec::new()
-            })
-        }));
     }
 
     /// On an edge cache: copies each version of the followed group's configuration into the cache's own log, where it

@@ -14,7 +14,6 @@ use tracing::warn;
 use wal::Wal;
 
 use crate::contract::errors::{StartError, start_error};
-use crate::contract::features::Feature;
 use crate::edge::identity::is_cache;
 use crate::member::Member;
 use crate::member::disk_checks::check_service;
@@ -28,7 +27,7 @@ use crate::node::peer_server::PeerServer;
 use crate::node::repair_server::RepairServer;
 use crate::platform::{RaftRuntime, TcpListener};
 use crate::raft::state_machine::Machine;
-use crate::raft::timers::{Timers, timers};
+use crate::raft::timers::timers;
 use crate::storage::data_dir::DataDir;
 use crate::storage::log_store::stored;
 use crate::transport::dial::{MESSAGE_BYTES_MAX, STREAM_WINDOW, connection_window};
@@ -47,7 +46,6 @@ pub(crate) async fn start(
     options: NodeOptions,
     service: &'static str,
     applied: Arc<dyn Machine>,
-    awaits_caches: bool,
 ) -> Result<(Arc<Member>, RaftRuntime), StartError> {
     let data = DataDir::open(&options.data_dir).map_err(start_error(&format!(
         "cannot use the data directory {}",
@@ -57,10 +55,6 @@ pub(crate) async fn start(
     let runtime = RaftRuntime::start().map_err(start_error("cannot start Raft's threads"))?;
     let (certificates, follow) = options.tls.as_ref().map(Certificates::open).transpose()?.unzip();
     let member = Member::new(options, data, service, applied, runtime.handle(), certificates);
-    member
-        .hooks
-        .caches_format
-        .send_replace(awaits_caches.then_some(0));
     let member = Arc::new(member);
     if let Some(follow) = follow {
         let follow = member.stop.clone().run_until_cancelled_owned(follow);
@@ -160,11 +154,6 @@ pub(crate) async fn stop(member: &Arc<Member>) {
                 "boot.json was not written, so this clean shutdown is not recorded: if the machine restarts, a member \
                  with relaxed durability distrusts its log"
             );
-        }
-        // The next run may be of an older version, which does not read `promise.json`.
-        if running.group_format() < Feature::GroupFacts.format() {
-            let promised = running.promise.lock().await.until - Instant::now();
-            tokio::time::sleep(promised.saturating_sub(Timers::longest_promise())).await;
         }
     }
     member.stop.cancel();

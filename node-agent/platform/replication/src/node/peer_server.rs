@@ -10,6 +10,7 @@ use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::contract::formats::below_floor;
 use crate::contract::group::NodeId;
 use crate::contract::messages::PeerMessage;
 use crate::contract::observer::Observation;
@@ -43,8 +44,15 @@ impl PeerServer {
         Self { member }
     }
 
-    /// Checks that an RPC is addressed to this member of this group. Returns the running Raft and the caller's node id.
+    /// Like [`PeerServer::identify`], and refuses a caller that is known to be below the format floor.
     fn accept<T>(&self, request: &Request<T>) -> Result<(&Running, NodeId), Status> {
+        let (running, from) = self.identify(request)?;
+        running.peers.admit(from).map_err(Status::failed_precondition)?;
+        Ok((running, from))
+    }
+
+    /// Checks that an RPC is addressed to this member of this group. Returns the running Raft and the caller's node id.
+    fn identify<T>(&self, request: &Request<T>) -> Result<(&Running, NodeId), Status> {
         let text = |key: &str| {
             request
                 .metadata()
@@ -164,7 +172,7 @@ impl PeerServer {
 
     async fn vote_in(&self, round: Round, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
         let (running, _) = self.accept(&request)?;
-        let request = request.into_inner().for_voter(running.vote())?;
+        let request = request.into_inner().try_into()?;
         let response = votes::respond(running, request, round).await.map_err(stopped)?;
         #[cfg(simulation)]
         crate::platform::simulated::count_voting();
@@ -220,12 +228,11 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 #[tonic::async_trait]
 impl peer_server::Peer for PeerServer {
     async fn append(&self, request: Request<proto::AppendRequest>) -> Reply<proto::AppendReply> {
-        let (running, leader) = self.accept(&request)?;
-        running.capabilities.read_heartbeat(leader, request.metadata());
-        let response = self
-            .heartbeat(running, request.into_inner(), Pace::default())
-            .await?;
-        Ok(with_capabilities(running, response.reply.unwrap_or_default()))
+        let (running, leader) = self.identify(&request)?;
+        running.peers.set_older(leader, true);
+        Err(Status::failed_precondition(below_floor(&format!(
+            "node {leader}"
+        ))))
     }
 
     type HeartbeatsStream = ReplyStreamOf<proto::HeartbeatReply>;
@@ -241,7 +248,8 @@ impl peer_server::Peer for PeerServer {
             let _held = &guard;
             let (server, running) = (server.clone(), shared.clone());
             async move {
-                running.capabilities.read_formats(leader, &heartbeat.formats);
+                let format = running.capabilities.read_formats(leader, &heartbeat.formats);
+                running.peers.admit_format(leader, format)?;
                 let [promise, slack] = [heartbeat.promise_ms, heartbeat.slack_ms].map(Duration::from_millis);
                 server
                     .heartbeat(
@@ -274,6 +282,7 @@ impl peer_server::Peer for PeerServer {
             let (checked, reserve) = (checked.clone(), reserve.clone());
             async move {
                 let request = AppendEntriesRequest::try_from(requests.next().await?.ok()?).ok()?;
+                checked.peers.admit(leader).ok()?;
                 server
                     .expect_one_history(&checked, request.vote, log_ids(&request))
                     .ok()?;
@@ -430,11 +439,6 @@ impl peer_server::Peer for PeerServer {
         Ok(Response::new(proto::Empty {}))
     }
 
-    async fn report(&self, request: Request<proto::Empty>) -> Reply<proto::Message> {
-        self.accept(&request)?;
-        self.own_report(Caller::of(&request)).map(Response::new)
-    }
-
     type ReportsStream = ReplyStreamOf<proto::Message>;
 
     async fn reports(&self, request: Request<Streaming<proto::Empty>>) -> Reply<Self::ReportsStream> {
@@ -485,7 +489,9 @@ impl peer_server::Peer for PeerServer {
 
     async fn hello(&self, request: Request<proto::Empty>) -> Reply<proto::Empty> {
         self.member.refuse_own_probe(&request)?;
-        self.accept(&request)?;
+        let (running, from) = self.identify(&request)?;
+        // A member says hello when it starts, which may be after its upgrade.
+        running.peers.set_older(from, false);
         let mut response = Response::new(proto::Empty {});
         self.member.write_clocks(response.metadata_mut());
         Ok(response)

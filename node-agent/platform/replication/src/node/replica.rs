@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::contract::config::ExportTo;
 use crate::contract::errors::{MembershipError, ProposeError, ReadError};
-use crate::contract::features::Feature;
+use crate::contract::formats::FORMAT_FLOOR;
 use crate::contract::group::{Leadership, NodeId, Peer};
 use crate::contract::health::Health;
 use crate::contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
@@ -28,7 +28,6 @@ use crate::member::rules::stamp;
 use crate::member::status::status;
 use crate::membership::transfer::transfer;
 use crate::node::volatile::VolatileTable;
-use crate::raft::capabilities::UNSTATED_FORMAT;
 use crate::raft::clock::Clock;
 use crate::raft::leadership::Lease;
 use crate::raft::running::Running;
@@ -375,20 +374,12 @@ impl<S: State> Replica<S> {
             .map_or(Duration::ZERO, |running| running.delays.round_trip())
     }
 
-    /// The group's format of log entries and snapshots, from 2 to [`LOG_FORMAT`](crate::LOG_FORMAT). It rises when every
-    /// member reads a newer one. The log records it, so a member that is away does not lower it. A service must not propose
-    /// a command of a later format.
+    /// The group's format of log entries and snapshots, from [`FORMAT_FLOOR`] to [`LOG_FORMAT`](crate::LOG_FORMAT). The
+    /// leader raises it once every member and known edge cache reads a newer one. The log records it, so it never
+    /// decreases. A service must not propose a command of a later format.
     #[must_use]
     pub fn group_format(&self) -> u32 {
-        self.member
-            .running()
-            .map_or(UNSTATED_FORMAT, Running::group_format)
-    }
-
-    /// Whether every member reads the log format of `feature`.
-    #[must_use]
-    pub fn supports(&self, feature: Feature) -> bool {
-        self.group_format() >= feature.format()
+        self.member.applied.format().max(FORMAT_FLOOR)
     }
 
     /// Whether TLS is configured between members.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
-use tonic::Code;
 
 use super::Node;
 use crate::contract::group::NodeId;
@@ -14,17 +13,6 @@ use crate::transport::dial::reason;
 
 /// Timeout for fetching a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Why a member's report could not be fetched.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ReportError {
-    /// The member responds, but runs an older version that has no reports.
-    #[error("the member runs an older version")]
-    Unsupported,
-    /// The member did not respond in time, or refused, for this reason.
-    #[error("{0}")]
-    Unreachable(String),
-}
 
 impl Node {
     /// Replaces the report that other members get from this one.
@@ -38,25 +26,30 @@ impl Node {
         self.member.hooks.check_in.get_or_init(|| Box::new(hear));
     }
 
+    /// Sets who says, by its name, whether an edge cache is below [`FORMAT_FLOOR`](crate::FORMAT_FLOOR). The polls of such a
+    /// cache are refused. Only the first call has an effect.
+    pub fn refuse_caches_if(&self, is_older: impl Fn(&str) -> bool + Send + Sync + 'static) {
+        self.member
+            .hooks
+            .is_older_cache
+            .get_or_init(|| Box::new(is_older));
+    }
+
     /// Fetches the report that the member `peer` has published last.
     ///
     /// # Errors
-    /// See [`ReportError`].
-    pub fn fetch_report(&self, peer: NodeId) -> BoxFuture<'_, Result<Bytes, ReportError>> {
+    /// When the member refuses, or does not respond in time. The message says why.
+    pub fn fetch_report(&self, peer: NodeId) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
-            let unreachable = ReportError::Unreachable;
             let running = self.member.running();
             let found = running.and_then(|running| Some((running, running.node(peer)?)));
-            let (running, node) = found.ok_or_else(|| unreachable(format!("node {peer} is not a member")))?;
+            let (running, node) = found.ok_or_else(|| format!("node {peer} is not a member"))?;
             let limit = self.stretch(REPORT_TIMEOUT);
             let fetched = match timeout(limit, running.peers.report(peer, &node.peer_address)).await {
-                Ok(Ok(report)) => Ok(report),
-                Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ReportError::Unsupported),
-                Ok(Err(status)) => Err(unreachable(reason(&status))),
-                Err(_) => Err(unreachable(format!("no response within {} s", limit.as_secs()))),
+                Ok(fetched) => fetched.map_err(|status| reason(&status)),
+                Err(_) => Err(format!("no response within {} s", limit.as_secs())),
             };
-            let is_lost = matches!(fetched, Err(ReportError::Unreachable(_)));
-            running.peers.note_report(peer, is_lost);
+            running.peers.note_report(peer, fetched.is_err());
             fetched
         })
     }

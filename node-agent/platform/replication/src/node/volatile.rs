@@ -23,7 +23,7 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 const COPY_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A service's table in the memory of a quorum, for state that may be lost when most members restart together. Its values
-/// have about 4 MiB at most. New rows need [`Feature::VolatileTable`](crate::Feature::VolatileTable).
+/// have about 4 MiB at most.
 #[derive(Clone)]
 pub struct VolatileTable(pub(crate) Arc<Member>);
 
@@ -58,7 +58,7 @@ impl VolatileTable {
     }
 
     /// Whether this member has caught up with the log, but has no copy of the table yet. A failover could lose the rows
-    /// meanwhile. It is true for 3 s at most, because an older leader sends no copy.
+    /// meanwhile. It is true for 3 s at most, because a leader that does not use the table sends no copy.
     #[must_use]
     pub fn awaits_copy(&self) -> bool {
         let has_copy = self.0.volatile.copy().term > 0;

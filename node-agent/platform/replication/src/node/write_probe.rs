@@ -9,7 +9,6 @@ use tokio::time::timeout;
 
 use super::Node;
 use crate::contract::config::{ConfigError, ConfigVersion};
-use crate::contract::features::Feature;
 use crate::contract::group::{Leadership, NodeId, Role, Slowness};
 use crate::member::commit::commit;
 use crate::storage::codec;
@@ -67,7 +66,6 @@ impl Node {
                 );
                 if let Some(running) = self.member.running()
                     && (idle >= IDLE_MAX || expected >= SLOW_AFTER)
-                    && self.supports(Feature::GroupConfig)
                 {
                     let probe = codec::config_proposal(codec::PROBE_FOLLOWS, &ConfigVersion::default());
                     // The next samples show the outcome.

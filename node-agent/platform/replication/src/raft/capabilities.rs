@@ -1,8 +1,7 @@
 //! The log format, timing and rank that members advertise in the metadata of appends.
 //!
 //! Members of one group differ during a rolling upgrade, and while `timing` is being changed. A follower states its
-//! capabilities in each response to its leader. The leader forwards the log formats with each heartbeat, for groups
-//! with a member before format 13, whose log cannot record the group's format.
+//! capabilities in each response to its leader, and the leader lists the log formats in each heartbeat.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +12,9 @@ use tonic::metadata::MetadataMap;
 use tracing::warn;
 
 use crate::contract::eligibility::{Eligibility, Rank};
-use crate::contract::features::LOG_FORMAT;
+use crate::contract::formats::{FORMAT_FLOOR, LOG_FORMAT};
 use crate::contract::group::NodeId;
 use crate::raft::timers::Timers;
-
-/// The format assumed for a member that states none.
-pub(crate) const UNSTATED_FORMAT: u32 = 2;
 
 /// The gRPC metadata key under which a follower reports its [`LOG_FORMAT`] to the leader.
 const FORMAT: &str = "quorate-format";
@@ -26,8 +22,6 @@ const FORMAT: &str = "quorate-format";
 const PROMISE: &str = "quorate-promise-ms";
 /// The gRPC metadata key under which a follower reports its [`Rank`].
 const RANK: &str = "quorate-rank";
-/// The gRPC metadata key under which heartbeats list each member's log format, as `NODE=FORMAT,NODE=FORMAT`.
-const FORMATS: &str = "quorate-formats";
 
 /// The capabilities of this member, and what it has learned about those of its peers.
 #[derive(Debug)]
@@ -67,31 +61,32 @@ impl Capabilities {
         metadata.insert(RANK, rank.expect("letters and digits are valid metadata"));
     }
 
-    /// Records a follower's capabilities. Call it before Raft counts the response, which renews the lease.
-    pub(crate) fn read_response(&self, follower: NodeId, metadata: &MetadataMap) {
-        self.read_streamed(follower, metadata, text(metadata, RANK));
+    /// Records a follower's capabilities, and returns its log format; 0 if it states none. Call it before Raft counts the
+    /// response, which renews the lease.
+    pub(crate) fn read_response(&self, follower: NodeId, metadata: &MetadataMap) -> u32 {
+        self.read_streamed(follower, metadata, text(metadata, RANK))
     }
 
     /// Like [`Capabilities::read_response`], for a response on a stream that was opened with `metadata`.
-    pub(crate) fn read_streamed(&self, follower: NodeId, metadata: &MetadataMap, rank: &str) {
-        let format = text(metadata, FORMAT).parse().unwrap_or(UNSTATED_FORMAT);
+    pub(crate) fn read_streamed(&self, follower: NodeId, metadata: &MetadataMap, rank: &str) -> u32 {
+        let format = text(metadata, FORMAT).parse().unwrap_or(0);
         let mut peers = self.peers.lock();
         peers.formats.insert(follower, format);
         let rank = rank.parse().unwrap_or_default();
         peers.ranks.insert(follower, (rank, Instant::now()));
-        let Ok(promise) = text(metadata, PROMISE).parse().map(Duration::from_millis) else {
-            peers.promises.remove(&follower);
-            return;
-        };
-        if peers.promises.insert(follower, promise) != Some(promise) && promise != self.own_promise {
+        if let Ok(promise) = text(metadata, PROMISE).parse().map(Duration::from_millis)
+            && peers.promises.insert(follower, promise) != Some(promise)
+            && promise != self.own_promise
+        {
             warn!(
                 peer = follower,
                 "this member and its peer differ in `timing`: set the same value on all members"
             );
         }
+        format
     }
 
-    /// The known formats, as heartbeats list them.
+    /// The known formats, as heartbeats list them: `NODE=FORMAT,NODE=FORMAT`.
     pub(crate) fn formats(&self) -> String {
         let mut list = format!("{}={LOG_FORMAT}", self.own_id);
         for (id, format) in &self.peers.lock().formats {
@@ -100,30 +95,13 @@ impl Capabilities {
         list
     }
 
-    /// Adds the known formats to a heartbeat.
-    pub(crate) fn write_heartbeat(&self, metadata: &mut MetadataMap) {
-        metadata.insert(
-            FORMATS,
-            self.formats()
-                .parse()
-                .expect("digits and punctuation are valid metadata"),
-        );
-    }
-
-    /// Replaces the known formats with those in the leader's heartbeat.
-    pub(crate) fn read_heartbeat(&self, leader: NodeId, metadata: &MetadataMap) {
-        self.read_formats(leader, text(metadata, FORMATS));
-    }
-
-    /// Replaces the known formats with the leader's [`Capabilities::formats`].
-    pub(crate) fn read_formats(&self, leader: NodeId, list: &str) {
-        let pairs = list.split(',').filter_map(|pair| {
-            let (id, format) = pair.split_once('=')?;
-            Some((id.parse().ok()?, format.parse().ok()?))
-        });
-        let mut formats: BTreeMap<NodeId, u32> = pairs.filter(|(id, _)| *id != self.own_id).collect();
-        formats.entry(leader).or_insert(UNSTATED_FORMAT);
-        self.peers.lock().formats = formats;
+    /// Returns the format that `leader` states for itself in [`Capabilities::formats`]; 0 if it states none. Forgets the
+    /// followers' formats, because they may change before this member leads again.
+    pub(crate) fn read_formats(&self, leader: NodeId, list: &str) -> u32 {
+        self.peers.lock().formats.clear();
+        let mut pairs = list.split(',').filter_map(|pair| pair.split_once('='));
+        let own = pairs.find(|(id, _)| id.parse() == Ok(leader));
+        own.and_then(|(_, format)| format.parse().ok()).unwrap_or(0)
     }
 
     /// The format that `peer` has stated; `None` if it has not responded.
@@ -131,11 +109,11 @@ impl Capabilities {
         self.peers.lock().formats.get(&peer).copied()
     }
 
-    /// The newest format that all of these members are known to read.
+    /// The newest format that all of these members are known to read. Only the leader knows more than the floor.
     pub(crate) fn common_format(&self, members: impl Iterator<Item = NodeId>) -> u32 {
         let peers = self.peers.lock();
         let others = members.filter(|id| *id != self.own_id);
-        let formats = others.map(|id| peers.formats.get(&id).copied().unwrap_or(UNSTATED_FORMAT));
+        let formats = others.map(|id| peers.formats.get(&id).copied().unwrap_or(FORMAT_FLOOR));
         formats.fold(LOG_FORMAT, u32::min)
     }
 
@@ -187,22 +165,18 @@ mod tests {
     }
 
     #[test]
-    fn one_old_or_unknown_member_holds_the_format_back() {
+    fn leader_and_follower_learn_each_others_format() {
         let (leader, follower) = (member(1, Timing::Lan), member(2, Timing::Lan));
-        let formats = || {
-            let mut heartbeat = MetadataMap::new();
-            leader.write_heartbeat(&mut heartbeat);
-            follower.read_heartbeat(1, &heartbeat);
-            [&leader, &follower].map(|member| member.common_format(1..=3))
-        };
-        leader.read_response(2, &response(&follower));
-        assert_eq!(formats(), [2, 2]);
-        leader.read_response(3, &response(&member(3, Timing::Lan)));
-        assert_eq!(formats(), [LOG_FORMAT; 2]);
-        assert_eq!(follower.common_format(1..=4), 2);
-        // Member 3 was rolled back to a build that states nothing.
-        leader.read_response(3, &MetadataMap::new());
-        assert_eq!(formats(), [2, 2]);
+        assert_eq!(leader.read_response(2, &response(&follower)), LOG_FORMAT);
+        assert_eq!(leader.read_response(3, &MetadataMap::new()), 0);
+        assert_eq!(leader.formats(), "1=15,2=15,3=0");
+        assert_eq!(
+            [1..=2, 1..=3].map(|ids| leader.common_format(ids)),
+            [LOG_FORMAT, 0]
+        );
+        assert_eq!(follower.read_formats(1, &leader.formats()), LOG_FORMAT);
+        assert_eq!(follower.read_formats(1, "11=15,1=12"), 12);
+        assert_eq!(follower.read_formats(1, ""), 0);
     }
 
     #[test]
@@ -220,15 +194,6 @@ mod tests {
             .map(|(rank, _)| *rank)
             .collect();
         assert_eq!(ranks, [Rank::Witness, Rank::Able(100)]);
-    }
-
-    #[test]
-    fn an_old_leader_holds_the_format_back() {
-        let follower = member(2, Timing::Lan);
-        follower.read_response(1, &response(&member(1, Timing::Lan)));
-        assert_eq!(follower.common_format(1..=2), LOG_FORMAT);
-        follower.read_heartbeat(1, &MetadataMap::new());
-        assert_eq!(follower.common_format(1..=2), 2);
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub(crate) struct Pace {
 pub(crate) struct Acknowledged {
     pub(crate) sent: Instant,
     pub(crate) received: Instant,
-    /// The follower's promise and flush time. Both are zero if it runs an older version.
+    /// The follower's promise and flush time.
     pub(crate) promise: Duration,
     pub(crate) flush: Duration,
 }

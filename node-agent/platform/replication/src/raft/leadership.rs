@@ -10,9 +10,11 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::contract::formats::FORMAT_FLOOR;
 use crate::contract::group::{Leadership, NodeId};
 use crate::raft::capabilities::Capabilities;
 use crate::raft::delays::Delays;
+use crate::raft::state_machine::Machine;
 use crate::raft::timers::LEASE_MARGIN;
 use crate::storage::types::{TypeConfig, quorum_value};
 
@@ -91,7 +93,7 @@ fn micros(duration: Duration) -> u64 {
 
 /// Raft's `Leader` state is not enough to serve. An entry of the member's own term must be applied, which implies that all
 /// writes acknowledged by earlier leaders are applied.
-fn has_taken_office(metrics: &Metrics) -> bool {
+pub(crate) fn has_taken_office(metrics: &Metrics) -> bool {
     let applied = metrics.last_applied.map(|id| id.leader_id);
     metrics.state.is_leader() && applied == Some(metrics.vote.leader_id)
 }
@@ -103,7 +105,7 @@ fn promised_until(
     delays: &Delays,
     now: Instant,
 ) -> Option<Instant> {
-    // Each response implies the promise of the voter's timing profile, in all versions.
+    // Each response implies the promise of the voter's timing profile.
     let implied = |voter: NodeId| {
         let age = metrics.heartbeat.as_ref()?.get(&voter)?.as_ref()?.elapsed();
         (now + capabilities.promise_of(voter).mul_f64(LEASE_MARGIN)).checked_sub(age)
@@ -116,12 +118,12 @@ fn promised_until(
     })
 }
 
-/// Updates the lease and the two views of leadership from Raft's metrics: `office` needs contact with a quorum, and
-/// `leadership` needs the lease. Returns when Raft shuts down.
+/// Updates the lease and the two views of leadership from Raft's metrics: `office` needs contact with a quorum and a
+/// log at [`FORMAT_FLOOR`], and `leadership` also needs the lease. Returns when Raft shuts down.
 pub(crate) async fn follow(
     mut metrics: openraft::alias::WatchReceiverOf<TypeConfig, Metrics>,
-    capabilities: Arc<Capabilities>,
-    delays: Arc<Delays>,
+    (capabilities, delays): (Arc<Capabilities>, Arc<Delays>),
+    applied: Arc<dyn Machine>,
     lease: Lease,
     [office, leadership]: [watch::Sender<Leadership>; 2],
 ) {
@@ -129,7 +131,9 @@ pub(crate) async fn follow(
         let now = Instant::now();
         let (in_office, until, term, leader) = {
             let metrics = metrics.borrow_and_update();
-            let in_office = has_taken_office(&metrics) && !delays.is_isolated(&metrics);
+            let in_office = has_taken_office(&metrics)
+                && applied.format() >= FORMAT_FLOOR
+                && !delays.is_isolated(&metrics);
             let until = in_office.then(|| promised_until(&metrics, &capabilities, &delays, now));
             let leader = metrics.current_leader.filter(|leader| *leader != metrics.id);
             (in_office, until.flatten(), metrics.current_term, leader)

@@ -98,7 +98,7 @@ impl LogFloor {
     }
 }
 
-/// A pre-vote changes nothing, and members of all versions respond to it with their last log ID.
+/// A pre-vote changes nothing, and its response has the last log ID.
 async fn ask(peers: &Peers, voter: NodeId, address: &str) -> Option<proto::VoteReply> {
     let mut client = peers.client(voter, address, Lane::Heartbeat).ok()?;
     let request = proto::VoteRequest::from(VoteRequest::new(Vote::new(0, 0), None));

@@ -63,7 +63,6 @@ impl Network {
             address: node.peer_address.clone(),
             lane,
             heartbeats: None,
-            is_older: false,
         }
     }
 }
@@ -91,53 +90,27 @@ pub(crate) struct RaftConnection {
     address: String,
     lane: Lane,
     heartbeats: Option<Exchange<proto::Heartbeat, proto::HeartbeatReply>>,
-    /// Whether the peer takes heartbeats only as single calls. A failed call resets it: the peer may be upgrading.
-    is_older: bool,
 }
 
 impl RaftConnection {
     async fn heartbeat(&mut self, append: proto::AppendRequest) -> Result<proto::HeartbeatReply, Status> {
-        let open = self.heartbeats.take();
-        let was_older = std::mem::take(&mut self.is_older);
-        let client = || {
-            self.client(self.lane)
-                .map_err(|error| Status::unavailable(error.to_string()))
+        let (open, network) = (self.heartbeats.take(), &self.network);
+        let client = network.peers.client(self.target, &self.address, self.lane);
+        let mut client = client.map_err(|error| Status::unavailable(error.0))?;
+        let pace = network.delays.pace(self.target);
+        let heartbeat = proto::Heartbeat {
+            promise_ms: millis(pace.promise),
+            slack_ms: millis(pace.slack),
+            append: Some(append),
+            formats: network.capabilities.formats(),
         };
-        if !was_older {
-            let pace = self.network.delays.pace(self.target);
-            let heartbeat = proto::Heartbeat {
-                promise_ms: millis(pace.promise),
-                slack_ms: millis(pace.slack),
-                append: Some(append.clone()),
-                formats: self.network.capabilities.formats(),
-            };
-            match exchange(open, heartbeat, |requests| async move {
-                client()?.heartbeats(requests).await
-            })
-            .await
-            {
-                Ok((open, response)) => {
-                    self.network
-                        .capabilities
-                        .read_streamed(self.target, &open.metadata, &response.rank);
-                    self.heartbeats = Some(open);
-                    return Ok(response);
-                }
-                Err(status) if status.code() == Code::Unimplemented => {}
-                Err(status) => return Err(status),
-            }
-        }
-        let mut request = tonic::Request::new(append);
-        self.network.capabilities.write_heartbeat(request.metadata_mut());
-        let response = Box::pin(client()?.append(request)).await?;
-        self.network
+        let (open, response) = exchange(open, heartbeat, |requests| client.heartbeats(requests)).await?;
+        let format = network
             .capabilities
-            .read_response(self.target, response.metadata());
-        self.is_older = true;
-        Ok(proto::HeartbeatReply {
-            reply: Some(response.into_inner()),
-            ..proto::HeartbeatReply::default()
-        })
+            .read_streamed(self.target, &open.metadata, &response.rank);
+        network.peers.admit_format(self.target, format)?;
+        self.heartbeats = Some(open);
+        Ok(response)
     }
 
     fn client(&self, lane: Lane) -> Result<Client, RpcError> {
@@ -374,10 +347,17 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             )
             .take_while(move |request| ready(sent.admit(request, &kept)))
             .inspect(move |request| count(prost::Message::encoded_len(request)));
-            let call = client.append_stream(requests).inspect_ok(|response| {
-                self.network
+            let call = client.append_stream(requests).and_then(|response| {
+                let format = self
+                    .network
                     .capabilities
-                    .read_response(self.target, response.metadata())
+                    .read_response(self.target, response.metadata());
+                ready(
+                    self.network
+                        .peers
+                        .admit_format(self.target, format)
+                        .map(|()| response),
+                )
             });
             let replies = self.call(RPCTypes::AppendEntries, call).await?;
             let stalled = self.timed_out(RPCTypes::AppendEntries, APPEND_STALL);

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tracing::debug;
 use wal::Wal;
 
-use crate::contract::features::{Feature, LOG_FORMAT};
+use crate::contract::formats::{LOG_FORMAT, next_format};
 use crate::contract::group::{Identity, NodeId};
 use crate::raft::capabilities::Capabilities;
 use crate::raft::catch_up::CatchUp;
@@ -39,7 +39,7 @@ pub(crate) struct Running {
     pub(crate) peers: Arc<Peers>,
     pub(crate) capabilities: Arc<Capabilities>,
     /// See `Hooks::caches_format`.
-    pub(crate) caches_format: watch::Receiver<Option<u32>>,
+    pub(crate) caches_format: watch::Receiver<u32>,
     pub(crate) applied: Arc<dyn Machine>,
     pub(crate) wal: Wal,
     pub(crate) snapshots: SnapshotFile,
@@ -66,13 +66,14 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// The group's log format: that of its log, or a newer one that every member and known edge cache has stated.
-    pub(crate) fn group_format(&self) -> u32 {
-        let logged = self.applied.format();
-        if logged >= LOG_FORMAT {
-            return LOG_FORMAT;
-        }
-        self.members_format().min(self.format_for_caches()).max(logged)
+    /// The format that this member commits as the leader.
+    pub(crate) fn next_format(&self) -> u32 {
+        let caches = match *self.caches_format.borrow() {
+            // A group that starts empty has no edge caches to wait for.
+            0 if self.committed_at_start == 0 => LOG_FORMAT,
+            stated => stated,
+        };
+        next_format(self.applied.format(), self.members_format(), caches)
     }
 
     /// The newest format that every member has stated.
@@ -81,19 +82,6 @@ impl Running {
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership().nodes();
         self.capabilities.common_format(members.map(|(id, _)| *id))
-    }
-
-    /// The format that the edge caches allow. They cannot take back what the group uses already. Logs before format 13 do
-    /// not record that, but only the later of the two releases has made data keys.
-    fn format_for_caches(&self) -> u32 {
-        let in_use = match self.applied.config().borrow().keys().is_empty() {
-            true => Feature::AtomicSourceChanges,
-            false => Feature::DeclaredRecords,
-        };
-        let stated = *self.caches_format.borrow();
-        // A group that starts empty has no caches to wait for.
-        let stated = stated.filter(|format| *format > 0 || self.committed_at_start > 0);
-        stated.unwrap_or(LOG_FORMAT).max(in_use.format())
     }
 
     /// Whether this member is still receiving its first copy of the state.

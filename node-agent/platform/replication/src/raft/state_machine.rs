@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::contract::config::{ConfigHistory, ConfigVersion, KeyChange};
-use crate::contract::features::Feature;
 use crate::contract::observer::{Observation, ObserverSlot};
 use crate::contract::repairs::{Repaired, Repairs};
 use crate::contract::state::{Frozen, Garbage, LogTime, RestoreError, State};
@@ -55,7 +54,7 @@ pub(crate) enum Deferred {
 pub(crate) trait Machine: Send + Sync {
     /// See [`State::RESTS_WHEN_IDLE`].
     fn rests_when_idle(&self) -> bool;
-    /// The log format that the applied entries demand of every member. It does not wait for the state's lock.
+    /// The log format that the applied entries record; 0 if they record none. It does not wait for the state's lock.
     fn format(&self) -> u32;
     /// The group's clocks, which follow the applied entries. It does not wait for the state's lock.
     fn clock(&self) -> MutexGuard<'_, Clock>;
@@ -176,7 +175,7 @@ impl<S: State> Applied<S> {
     }
 
     fn publish_facts(&self, held: &VersionedState<S>) {
-        self.format.store(held.format(), Ordering::Relaxed);
+        self.format.store(held.facts.format, Ordering::Relaxed);
         self.clock().set_applied(held.clock_ms, held.facts);
     }
 }
@@ -317,17 +316,6 @@ impl<S: State> Machine for Applied<S> {
 }
 
 impl<S: State> VersionedState<S> {
-    /// The group's format. A log from before format 13 does not state it, but proves the formats of what it holds.
-    fn format(&self) -> u32 {
-        let config = self.config.borrow();
-        let of_config = match (config.versions(), config.keys()) {
-            ([], []) => 0,
-            (_, []) => Feature::GroupConfig.format(),
-            _ => Feature::DataKeys.format(),
-        };
-        self.facts.format.max(of_config).max(self.state.format())
-    }
-
     fn set_wall_offset(&mut self, offset_ms: i64) {
         self.facts.wall_offset_ms = offset_ms;
         self.state.set_wall_offset(offset_ms);

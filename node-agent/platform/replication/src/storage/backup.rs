@@ -6,9 +6,8 @@
 //!                         |<------------------- the crc covers this -------------------------------->|
 //! ```
 //!
-//! Numbers are little-endian. In format 2, the state starts with the group's configuration; see `envelope.rs`.
-//! Formats 3 and 4 are 1 and 2 with `wallOffsetMs` in the header. Only a group whose wall clocks were set writes them.
-//! Formats 5 and 6 are 1 and 2 with `logHash`, and may have `wallOffsetMs`. A group writes them from log format 14 on.
+//! Numbers are little-endian. The header states format 5, or 6 if the state starts with the group's configuration; see
+//! `envelope.rs`. It has `logHash`, and `wallOffsetMs` if the group's wall clocks were set. `legacy.rs` describes formats 1 to 4.
 //!
 //! A group that is restored from a backup never reuses a number of the old group, even one issued after the backup was
 //! taken. Its log indexes, and thus its node ids and versions, start at the time of the restore in microseconds since
@@ -30,6 +29,7 @@ use crate::contract::config::ConfigHistory;
 use crate::contract::group::NodeId;
 use crate::contract::state::Frozen;
 use crate::storage::envelope::{ChecksumVerifier, Content, STATE_BYTES_MAX, StateBytes};
+use crate::storage::legacy;
 use crate::storage::log_hash::{LogHash, LogPoint};
 
 /// The header of a backup: what it holds and where it comes from.
@@ -65,9 +65,7 @@ struct StoredHeader<H> {
     log_hash: Option<LogHash>,
 }
 
-/// What a wall offset adds to the format in the file.
-const FORMAT_STEP_OFFSET: u32 = 2;
-/// What a log hash adds instead.
+/// What the file's format adds to that in [`BackupHeader`]. `legacy.rs` describes the smaller ones.
 const FORMAT_STEP_HASH: u32 = 4;
 const FORMAT_MAX: u32 = BackupHeader::FORMAT_WITH_CONFIG + FORMAT_STEP_HASH;
 
@@ -173,17 +171,12 @@ impl TakenBackup {
             header.format = BackupHeader::FORMAT_WITH_CONFIG;
         }
         let wall_offset_ms = (wall_offset_ms != 0).then_some(wall_offset_ms);
-        let log_hash = log_hash.has_begun().then_some(log_hash);
-        header.format += match (log_hash, wall_offset_ms) {
-            (Some(_), _) => FORMAT_STEP_HASH,
-            (None, Some(_)) => FORMAT_STEP_OFFSET,
-            (None, None) => 0,
-        };
+        header.format += FORMAT_STEP_HASH;
         let mut taken = Self {
             header: serde_json::to_vec(&StoredHeader {
                 header,
                 wall_offset_ms,
-                log_hash,
+                log_hash: Some(log_hash),
             })?,
             config,
             state,
@@ -289,9 +282,9 @@ impl BackupCheck {
         } = serde_json::from_slice(header).map_err(|error| damaged(&error.to_string()))?;
         let mut header: BackupHeader =
             serde_json::from_value(header).map_err(|error| damaged(&error.to_string()))?;
-        header.format = match format % 2 {
-            1 => BackupHeader::FORMAT,
-            _ => BackupHeader::FORMAT_WITH_CONFIG,
+        header.format = match legacy::backup_has_config(format) {
+            true => BackupHeader::FORMAT_WITH_CONFIG,
+            false => BackupHeader::FORMAT,
         };
         Ok((
             StoredHeader {
@@ -469,7 +462,7 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let bytes = encode(&header());
-        let text = r#"{"format":1,"service":"kv","groupId":"00000000-0000-0000-0000-000000000007","member":"kv-0","index":9,"unixMs":5}"#;
+        let text = r#"{"format":5,"service":"kv","groupId":"00000000-0000-0000-0000-000000000007","member":"kv-0","index":9,"unixMs":5,"logHash":0}"#;
         assert_eq!(&bytes[..8], b"QRBACK01");
         assert_eq!(bytes[8..12], crc32c::crc32c(&bytes[12..]).to_le_bytes());
         assert_eq!(bytes[12..16], u32::try_from(text.len()).unwrap().to_le_bytes());
@@ -479,7 +472,7 @@ mod tests {
         let mut sealed = header();
         sealed.secret = Some("key".to_owned());
         let bytes = encode(&sealed);
-        let text = text.replace('}', r#","secret":"key"}"#);
+        let text = text.replace(r#""logHash""#, r#""secret":"key","logHash""#);
         assert_eq!(&bytes[16..16 + text.len()], text.as_bytes());
         assert_eq!(read(&bytes), (sealed, "state".to_owned()));
     }
@@ -515,7 +508,7 @@ mod tests {
     #[test]
     fn a_backup_of_a_newer_format_or_another_service_says_so() {
         let mut newer = header();
-        newer.format = 7;
+        newer.format = 7 - FORMAT_STEP_HASH;
         let error = Backup::decode(&encode(&newer)).unwrap_err();
         assert_eq!(
             error.to_string(),
@@ -532,10 +525,28 @@ mod tests {
         let taken =
             TakenBackup::with_config(header(), -2, LogHash::default(), ConfigHistory::default(), state);
         taken.unwrap().write(&mut bytes).unwrap();
-        let text = r#"{"format":3,"service":"kv","groupId":"00000000-0000-0000-0000-000000000007","member":"kv-0","index":9,"unixMs":5,"wallOffsetMs":-2}"#;
+        let text = r#"{"format":5,"service":"kv","groupId":"00000000-0000-0000-0000-000000000007","member":"kv-0","index":9,"unixMs":5,"wallOffsetMs":-2,"logHash":0}"#;
         assert_eq!(&bytes[16..], text.as_bytes());
         let backup = Backup::decode(&bytes.into()).unwrap();
         assert_eq!((backup.clock_ms(), backup.header), (7, header()));
+    }
+
+    #[test]
+    fn backups_of_formats_1_and_3_are_read() {
+        for (format, offset, clock_ms) in [(1, "", 5), (3, r#","wallOffsetMs":-2"#, 7)] {
+            let text = format!(
+                r#"{{"format":{format},"service":"kv","groupId":"00000000-0000-0000-0000-000000000007","member":"kv-0","index":9,"unixMs":5{offset}}}"#
+            );
+            let covered = [&u32::try_from(text.len()).unwrap().to_le_bytes(), text.as_bytes()].concat();
+            let bytes = [
+                &Backup::MARK[..],
+                &crc32c::crc32c(&covered).to_le_bytes(),
+                &covered,
+            ]
+            .concat();
+            let backup = Backup::decode(&bytes.into()).unwrap();
+            assert_eq!((backup.clock_ms(), backup.header), (clock_ms, header()));
+        }
     }
 
     #[test]

@@ -53,7 +53,7 @@ struct PromiseLimit {
 struct Checked<T> {
     #[serde(flatten)]
     value: T,
-    /// CRC-32C of the object without this field. Versions up to commit 693aa96 neither write nor read it.
+    /// CRC-32C of the object without this field. Files from before log format 7 lack it.
     crc: Option<u32>,
 }
 
@@ -337,11 +337,6 @@ mod tests {
         );
         data.set_identity(&stored()).unwrap();
         let bytes = fs::read(&file).unwrap();
-        // This is how older versions read the file.
-        assert_eq!(
-            serde_json::from_slice::<StoredIdentity>(&bytes).unwrap(),
-            stored()
-        );
         for bit in 0..bytes.len() * 8 {
             let mut bytes = bytes.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);

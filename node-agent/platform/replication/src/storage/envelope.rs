@@ -7,8 +7,8 @@
 //! ```
 //!
 //! In a group with a configuration, the state starts with its history: a length of 4 bytes, then a list of
-//! `ConfigVersion` (postcard). Snapshots and backups announce that with their format version 2. In a snapshot of version
-//! 3, the group's wrapped data keys follow that list, within the same length.
+//! `ConfigVersion` (postcard). The header announces that. In a snapshot, the group's wrapped data keys follow that
+//! list, within the same length.
 //!
 //! Numbers are little-endian. A state may have gigabytes, so it is streamed in chunks and never buffered as a whole.
 
@@ -315,7 +315,7 @@ impl Write for SyncingFile {
 pub(crate) struct Content<'a> {
     pub(crate) mark: &'a [u8; 8],
     pub(crate) header: &'a [u8],
-    /// An empty history is left out, so that earlier versions can read the file.
+    /// An empty history is left out, and the header says so.
     pub(crate) config: &'a ConfigHistory,
     pub(crate) state: &'a Frozen,
 }

@@ -5,9 +5,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::contract::features::Feature;
 use crate::storage::codec;
 use crate::storage::types::Proposal;
+
+/// The log format whose entry begins the hash.
+const LOG_HASH_FORMAT: u32 = 14;
 
 /// A hash of all commands and configurations up to a log index. The default stands for a log before format 14.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +39,7 @@ impl LogHash {
             codec::is_command(proposal.payload())
                 || matches!(codec::decode_config(proposal), Ok(Some((follows, _))) if follows != codec::PROBE_FOLLOWS)
         } else {
-            matches!(codec::decode_facts(proposal), Ok(Some(facts)) if facts.format >= Feature::LogHash.format())
+            matches!(codec::decode_facts(proposal), Ok(Some(facts)) if facts.format >= LOG_HASH_FORMAT)
         };
         if !counts {
             return self;

@@ -11,6 +11,7 @@ use base::atomic::{self, Fsync};
 use uuid::Uuid;
 
 use crate::storage::data_dir::{DataDir, QUARANTINE};
+use crate::storage::legacy;
 
 /// The subdirectory for former data that the member's present group may lack. Quorate never deletes it. It holds
 /// complete data directories, named by the UUID of their group.
@@ -120,10 +121,9 @@ fn next_move(root: &Path) -> io::Result<Option<(PathBuf, PathBuf)>> {
         return Ok(None);
     };
     Ok(Some(if root.join(new).exists() {
-        // A version up to commit 693aa96 has staged a recovery, and named no place for the former files.
         (
             root.join(new),
-            root.join(SET_ASIDE_DIR).join("before-recovery").join(new),
+            legacy::kept_before_recovery(&root.join(SET_ASIDE_DIR), new),
         )
     } else {
         (staged.join(new), root.join(new))

@@ -3,13 +3,12 @@
 //!
 //! ```text
 //!  8 bytes      4 bytes   4 bytes
-//! | "QRSNAP01" | crc32c  | header length | header (postcard, HeaderV1) | state (the service's bytes) |
+//! | "QRSNAP05" | crc32c  | header length | header (postcard)           | state (the service's bytes) |
 //!                         |<------------------- the crc covers this ------------------------------->|
 //! ```
 //!
-//! With the mark `QRSNAP02`, the state starts with the group's configuration, and with `QRSNAP03` also with its data
-//! keys; see `envelope.rs`. With `QRSNAP04`, the header continues with the group's `Facts`, and with a byte that says
-//! whether the state starts with a configuration. With `QRSNAP05`, the log's running hash follows that byte.
+//! The header has a `HeaderV1`, the group's `Facts`, a byte that says whether the state starts with a configuration (see
+//! `envelope.rs`), and the log's running hash. `legacy.rs` reads the earlier marks.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -33,16 +32,13 @@ use crate::storage::envelope::{
     ChecksumVerifier, Content, PART_BYTES, STATE_BYTES_MAX, StateBytes, SyncingFile,
 };
 use crate::storage::facts::Facts;
+use crate::storage::legacy::{self, SnapshotHeader};
 use crate::storage::log_hash::LogHash;
 use crate::storage::types::{
     LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership, TypeConfig,
 };
 
-const MAGIC: &[u8; 8] = b"QRSNAP01";
-const MAGIC_WITH_CONFIG: &[u8; 8] = b"QRSNAP02";
-const MAGIC_WITH_KEYS: &[u8; 8] = b"QRSNAP03";
-const MAGIC_WITH_FACTS: &[u8; 8] = b"QRSNAP04";
-const MAGIC_WITH_HASH: &[u8; 8] = b"QRSNAP05";
+const MAGIC: &[u8; 8] = b"QRSNAP05";
 const PREFIX_BYTES: usize = 16;
 
 #[derive(Serialize, Deserialize)]
@@ -127,13 +123,7 @@ impl StateView {
             clock_ms: self.clock_ms,
         };
         let has_config = self.config != ConfigHistory::default();
-        let bytes = if self.log_hash.has_begun() {
-            postcard::to_allocvec(&(header, self.facts, has_config, self.log_hash))
-        } else if self.facts != Facts::default() {
-            postcard::to_allocvec(&(header, self.facts, has_config))
-        } else {
-            postcard::to_allocvec(&header)
-        };
+        let bytes = postcard::to_allocvec(&(header, self.facts, has_config, self.log_hash));
         bytes.expect("numbers and bytes in memory always serialise")
     }
 }
@@ -141,25 +131,21 @@ impl StateView {
 impl SnapshotData {
     /// Wraps a file whose bytes have all been fed to `check`. Fails if the snapshot is invalid.
     pub(crate) fn new(file: File, check: &ChecksumVerifier, staged: Option<StagedFile>) -> io::Result<Self> {
-        let has_config = check.begins_with(MAGIC_WITH_CONFIG) || check.begins_with(MAGIC_WITH_KEYS);
-        let has_hash = check.begins_with(MAGIC_WITH_HASH);
-        let has_facts = has_hash || check.begins_with(MAGIC_WITH_FACTS);
-        if !has_facts && !has_config && !check.begins_with(MAGIC) {
+        let older = legacy::SNAPSHOT_MARKS
+            .into_iter()
+            .find(|mark| check.begins_with(*mark));
+        if older.is_none() && !check.begins_with(MAGIC) {
             return Err(unknown(check.head()));
         }
         if !check.is_whole() {
             return Err(bad("its checksum does not match"));
         }
         let (header, state_at) = check.header().ok_or_else(|| bad("its header is truncated"))?;
-        let none = LogHash::default();
-        let header: Result<((HeaderV1, Facts, bool), LogHash), _> = if has_hash {
-            postcard::from_bytes(header)
-        } else if has_facts {
-            postcard::from_bytes(header).map(|header| (header, none))
-        } else {
-            postcard::from_bytes(header).map(|header| ((header, Facts::default(), has_config), none))
+        let header: postcard::Result<SnapshotHeader<HeaderV1>> = match older {
+            Some(mark) => legacy::snapshot_header(mark, header),
+            None => postcard::from_bytes(header),
         };
-        let ((header, facts, has_config), log_hash) = header.map_err(|error| bad(&error.to_string()))?;
+        let (header, facts, has_config, log_hash) = header.map_err(|error| bad(&error.to_string()))?;
         let membership =
             codec::decode_membership(&header.membership).map_err(|error| bad(&error.to_string()))?;
         let file = Arc::new(file);
@@ -248,7 +234,7 @@ fn unknown(bytes: &[u8]) -> io::Error {
             "the snapshot was written by another version of Quorate, in an unsupported format. If no newer version has run here, \
              the file is damaged: move it away, and the member repairs itself",
         ),
-        _ => bad("it does not start with QRSNAP01"),
+        _ => bad("it does not start with QRSNAP"),
     }
 }
 
@@ -401,13 +387,7 @@ impl SnapshotFile {
         let (staged, file) = self.create()?;
         let (header, has_config) = (view.header(), view.config != ConfigHistory::default());
         let content = Content {
-            mark: match (view.config.versions(), view.config.keys()) {
-                _ if view.log_hash.has_begun() => MAGIC_WITH_HASH,
-                _ if view.facts != Facts::default() => MAGIC_WITH_FACTS,
-                ([], []) => MAGIC,
-                (_, []) => MAGIC_WITH_CONFIG,
-                _ => MAGIC_WITH_KEYS,
-            },
+            mark: MAGIC,
             header: &header,
             config: &view.config,
             state: &view.state,
@@ -500,9 +480,22 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         SnapshotFile::new(directory.path()).write(&view(9)).unwrap();
         let bytes = bytes(directory.path());
-        assert_eq!(&bytes[..8], b"QRSNAP01");
-        assert_eq!(&bytes[12..], b"\x09\0\0\0\x01\x02\x01\x09\0\x02\0\0\x05state");
+        assert_eq!(&bytes[..8], b"QRSNAP05");
+        assert_eq!(
+            &bytes[12..],
+            b"\x0e\0\0\0\x01\x02\x01\x09\0\x02\0\0\x05\0\0\0\0\0state"
+        );
         assert_eq!(bytes[8..12], crc32c::crc32c(&bytes[12..]).to_le_bytes());
+    }
+
+    #[test]
+    fn snapshot_with_the_first_mark_is_read() {
+        let covered = b"\x09\0\0\0\x01\x02\x01\x09\0\x02\0\0\x05state";
+        let bytes = [&b"QRSNAP01"[..], &crc32c::crc32c(covered).to_le_bytes(), covered].concat();
+        let directory = tempfile::tempdir().unwrap();
+        let read = send(&bytes, &SnapshotFile::new(directory.path())).unwrap();
+        assert_eq!((read.last_index(), read.clock_ms), (9, 5));
+        assert_eq!(io::read_to_string(read.state.open()).unwrap(), "state");
     }
 
     #[test]
@@ -589,24 +582,6 @@ mod tests {
         file.assume_intact(Some(file.write(&view(1)).unwrap()));
         file.write(&view(2)).unwrap();
         assert_eq!(file.open().unwrap().unwrap().last_index(), 2);
-    }
-
-    #[test]
-    fn snapshot_with_facts_has_these_bytes() {
-        let directory = tempfile::tempdir().unwrap();
-        let (file, mut view) = (SnapshotFile::new(directory.path()), view(9));
-        (view.facts.format, view.facts.wall_offset_ms) = (13, -2);
-        file.write(&view).unwrap();
-        let bytes = bytes(directory.path());
-        assert_eq!(&bytes[..8], b"QRSNAP04");
-        assert_eq!(
-            &bytes[12..],
-            b"\x0d\0\0\0\x01\x02\x01\x09\0\x02\0\0\x05\x0d\x03\0\0state"
-        );
-        view.config = ConfigHistory::new(Vec::new(), b"keys");
-        file.write(&view).unwrap();
-        let read = file.open().unwrap().unwrap();
-        assert_eq!((read.facts, read.state.config), (view.facts, view.config));
     }
 
     #[test]

@@ -25,6 +25,7 @@ mod bootstrap;
 mod capabilities;
 mod certificates;
 mod config;
+mod floor;
 mod promise;
 mod quarantine;
 mod reading;

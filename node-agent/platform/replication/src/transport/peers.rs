@@ -1,7 +1,7 @@
 //! Connections to the other members. Each peer has five, so that no large message delays a heartbeat, and a snapshot
 //! never delays a service's request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,9 +20,10 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
-use tracing::{debug, info, warn};
+use tonic::{Request, Status};
+use tracing::{debug, error, info, warn};
 
+use crate::contract::formats::{FORMAT_FLOOR, below_floor};
 use crate::contract::group::{Identity, NodeId, PeerOutage};
 use crate::contract::messages::{AskError, ReplyStream};
 use crate::transport::address_book::{AddressBook, AddressSource};
@@ -90,6 +91,8 @@ pub(crate) struct Peers {
     links: Mutex<BTreeMap<NodeId, PeerChannels>>,
     /// The peers whose last call failed.
     failures: Mutex<BTreeMap<NodeId, PeerFailure>>,
+    /// The peers that are known to be below [`FORMAT_FLOOR`]. Only `Hello` passes between them and this member.
+    older: Mutex<BTreeSet<NodeId>>,
     address_book: Arc<AddressBook>,
     /// Those of each peer's connection for log entries.
     log_drains: Mutex<BTreeMap<NodeId, Drains>>,
@@ -127,6 +130,7 @@ impl Peers {
             tls,
             links: Mutex::default(),
             failures: Mutex::default(),
+            older: Mutex::default(),
             address_book: Arc::default(),
             log_drains: Mutex::default(),
             runtime,
@@ -138,6 +142,29 @@ impl Peers {
     /// Records a peer's current IP address.
     pub(crate) fn heard(&self, peer: NodeId, source: AddressSource, address: IpAddr) {
         self.address_book.heard(peer, source, address);
+    }
+
+    /// Records whether a peer is below [`FORMAT_FLOOR`].
+    pub(crate) fn set_older(&self, peer: NodeId, is_older: bool) {
+        if !is_older {
+            self.older.lock().remove(&peer);
+        } else if self.older.lock().insert(peer) {
+            error!(peer, "{}", below_floor(&format!("node {peer}")));
+        }
+    }
+
+    /// Fails if the peer is known to be below [`FORMAT_FLOOR`]. Most calls state no format, so an unknown peer passes.
+    pub(crate) fn admit(&self, peer: NodeId) -> Result<(), String> {
+        match self.older.lock().contains(&peer) {
+            true => Err(below_floor(&format!("node {peer}"))),
+            false => Ok(()),
+        }
+    }
+
+    /// Like [`Peers::admit`], for a peer that has just stated its `format`.
+    pub(crate) fn admit_format(&self, peer: NodeId, format: u32) -> Result<(), Status> {
+        self.set_older(peer, format < FORMAT_FLOOR);
+        self.admit(peer).map_err(Status::failed_precondition)
     }
 
     /// Grows while the link to this peer carries a backlog of log entries.
@@ -314,6 +341,12 @@ impl Peers {
     /// Returns a gRPC client on one of the connections to `to`. It does not wait for the connection: a failure shows in
     /// the RPC.
     pub(crate) fn client(&self, to: NodeId, address: &str, lane: Lane) -> Result<Client, AskError> {
+        self.admit(to).map_err(AskError)?;
+        self.client_for_hello(to, address, lane)
+    }
+
+    /// Like [`Peers::client`], also for an older peer.
+    pub(crate) fn client_for_hello(&self, to: NodeId, address: &str, lane: Lane) -> Result<Client, AskError> {
         let channel = self.with_link(to, address, |link| link.lanes[lane as usize].clone())?;
         Ok(self.client_on(channel, to))
     }
@@ -325,6 +358,9 @@ impl Peers {
 
     /// Queues a message for `to`, or drops it when the queue is full.
     pub(crate) fn tell(&self, to: NodeId, address: &str, message: Message) {
+        if self.admit(to).is_err() {
+            return;
+        }
         let told = self.with_link(to, address, |link| link.sender.try_send(message));
         if !matches!(told, Ok(Ok(()))) {
             debug!(to, "dropped a service message: the peer is slow or unreachable");
@@ -334,20 +370,15 @@ impl Peers {
     /// Calls a peer until one call succeeds, so that it learns this member's address.
     pub(crate) async fn announce(&self, to: NodeId, address: &str) {
         for _ in 0..ANNOUNCEMENTS_MAX {
-            let Ok(mut client) = self.client(to, address, Lane::Bulk) else {
+            let Ok(mut client) = self.client_for_hello(to, address, Lane::Bulk) else {
                 return;
             };
             let said = tokio::select! {
                 said = client.hello(proto::Empty {}) => said,
                 () = self.stop.cancelled() => return,
             };
-            match said {
-                Err(status) if status.code() != Code::Unimplemented => {
-                    debug!(to, %status, "cannot announce this member's address to a peer");
-                }
-                // The peer has learned the address, or runs an older version without this RPC.
-                Ok(_) | Err(_) => return,
-            }
+            let Err(status) = said else { return };
+            debug!(to, %status, "cannot announce this member's address to a peer");
             tokio::select! {
                 () = tokio::time::sleep(ANNOUNCE_AGAIN) => {}
                 () = self.stop.cancelled() => return,
@@ -373,16 +404,10 @@ impl Peers {
             let mut links = self.links.lock();
             std::mem::replace(&mut links.get_mut(&to)?.reports, open)
         };
-        match exchange(swap(None), proto::Empty {}, |requests| client.reports(requests)).await {
-            Ok((open, report)) => {
-                swap(Some(open));
-                Ok(report.bytes)
-            }
-            Err(status) if status.code() == Code::Unimplemented => {
-                Ok(client.report(proto::Empty {}).await?.into_inner().bytes)
-            }
-            Err(status) => Err(status),
-        }
+        let (open, report) =
+            exchange(swap(None), proto::Empty {}, |requests| client.reports(requests)).await?;
+        swap(Some(open));
+        Ok(report.bytes)
     }
 
     /// Records whether a fetch of this peer's report has failed.
@@ -433,6 +458,7 @@ impl Peers {
     pub(crate) fn retain(&self, keep: impl Fn(NodeId) -> bool) {
         self.address_book.retain(&keep);
         self.failures.lock().retain(|id, _| keep(*id));
+        self.older.lock().retain(|id| keep(*id));
         self.log_drains.lock().retain(|id, _| keep(*id));
         self.links.lock().retain(|id, _| keep(*id));
     }

@@ -29,7 +29,7 @@ mod generated {
 }
 
 /// Response metadata of `WatchConfig`: whether the group has a configuration for edge caches. Its value is `true`, `false`
-/// or `unknown`. Members of 693aa96 omit it.
+/// or `unknown`. Only members below the format floor omit it.
 pub(crate) const HAS_CONFIG: &str = "quorate-has-config";
 
 pub(crate) use generated::*;
@@ -157,17 +157,14 @@ impl From<RaftVoteRequest<TypeConfig>> for VoteRequest {
     }
 }
 
-impl VoteRequest {
-    /// Converts the request for a voter whose current vote is `own`.
-    pub(crate) fn for_voter(self, own: types::Vote) -> Result<RaftVoteRequest<TypeConfig>, Status> {
-        let vote: types::Vote = self.vote.ok_or_else(|| missing("vote"))?.into();
-        // An older member does not name the leader that requested the transfer, but campaigns in that leader's next term.
-        let is_next_term = vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
-        let implied = (self.leadership_transfer && is_next_term).then_some(own);
-        Ok(RaftVoteRequest {
-            vote,
-            last_log_id: self.last.map(Into::into),
-            leadership_transfer_from: self.transfer_from.map(Into::into).or(implied),
+impl TryFrom<VoteRequest> for RaftVoteRequest<TypeConfig> {
+    type Error = Status;
+
+    fn try_from(request: VoteRequest) -> Result<Self, Status> {
+        Ok(Self {
+            vote: request.vote.ok_or_else(|| missing("vote"))?.into(),
+            last_log_id: request.last.map(Into::into),
+            leadership_transfer_from: request.transfer_from.map(Into::into),
         })
     }
 }
@@ -198,32 +195,19 @@ mod tests {
     use super::*;
     use crate::storage::types::Vote;
 
-    /// Node 2 campaigns for term 8 in a leadership transfer, as commit 693aa96 encodes it.
-    const OLDER_REQUEST: [u8; 8] = [0x0a, 4, 0x08, 8, 0x10, 2, 0x18, 1];
-
-    fn transfer_from(request: &[u8], own: Vote) -> Option<Vote> {
-        let request = VoteRequest::decode(request).unwrap();
-        request.for_voter(own).unwrap().leadership_transfer_from
-    }
-
     #[test]
-    fn transfer_vote_names_its_leader_after_the_fields_of_older_members() {
+    fn transfer_vote_has_these_bytes() {
         let leader = Vote::new_committed(7, 1);
-        let mut request = RaftVoteRequest::new(Vote::new(8, 2), None);
+        let mut request = RaftVoteRequest::<TypeConfig>::new(Vote::new(8, 2), None);
         request.leadership_transfer_from = Some(leader);
         let bytes = VoteRequest::from(request).encode_to_vec();
         assert_eq!(
             bytes,
-            [OLDER_REQUEST, [0x22, 6, 0x08, 7, 0x10, 1, 0x18, 1]].concat()
+            [
+                0x0a, 4, 0x08, 8, 0x10, 2, 0x18, 1, 0x22, 6, 0x08, 7, 0x10, 1, 0x18, 1
+            ]
         );
-        assert_eq!(transfer_from(&bytes, Vote::new_committed(7, 3)), Some(leader));
-    }
-
-    #[test]
-    fn transfer_vote_of_an_older_member_overrides_only_the_lease_of_the_previous_term() {
-        let (previous, current) = (Vote::new_committed(7, 1), Vote::new_committed(8, 1));
-        assert_eq!(transfer_from(&OLDER_REQUEST, previous), Some(previous));
-        assert_eq!(transfer_from(&OLDER_REQUEST, current), None);
-        assert_eq!(transfer_from(&OLDER_REQUEST[..6], previous), None);
+        let decoded = RaftVoteRequest::<TypeConfig>::try_from(VoteRequest::decode(&bytes[..]).unwrap());
+        assert_eq!(decoded.unwrap().leadership_transfer_from, Some(leader));
     }
 }

@@ -21,7 +21,7 @@
 //! | 5    | Purge    | 0                         | last entry removed  | empty   |
 //!
 //! In a batch header, the 6 bytes at offset 10 are the term of the member's vote plus 1, so that damage to a vote record
-//! does not lose that term. They are 0 in logs up to commit 693aa96, whose reader ignores them.
+//! does not lose that term. They are 0 in segments from before log format 7.
 //!
 //! The last batch before a clean close has the flag `closed`. The version of all this is in the segment's
 //! header ([`crate::segment`]).

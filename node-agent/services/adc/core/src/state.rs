@@ -524,10 +524,6 @@ impl State for AdcState {
         self.wall_offset_ms = offset_ms;
     }
 
-    fn format(&self) -> u32 {
-        if self.is_extended() { EXTENDED_FORMAT } else { 0 }
-    }
-
     fn apply(&mut self, at: LogTime, command: Command) -> Outcome {
         self.now_ms = at.unix_ms;
         match command {

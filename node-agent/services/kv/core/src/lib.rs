@@ -85,8 +85,6 @@ pub use span::{End, Span};
 pub use view::View;
 pub use write::WriteCounts;
 
-/// The log format that adds alarms.
-const ALARMS_FORMAT: u32 = 12;
 /// 2025-01-01 in microseconds since the Unix epoch: when the revisions of restored groups start to count.
 const REVISION_EPOCH_US: u64 = 1_735_689_600_000_000;
 /// A restored group's revision grows by one for this many microseconds since [`REVISION_EPOCH_US`]. No group sustains
@@ -162,14 +160,6 @@ impl State for KvState {
 
     fn set_wall_offset(&mut self, offset_ms: i64) {
         self.wall_offset_ms = offset_ms;
-    }
-
-    fn format(&self) -> u32 {
-        match (self.alarms.is_empty(), self.is_upgraded()) {
-            (false, _) => ALARMS_FORMAT,
-            (_, true) => FORMAT_5,
-            _ => 0,
-        }
     }
 
     fn apply(&mut self, at: LogTime, command: Command) -> Vec<Outcome> {

@@ -39,11 +39,6 @@ use crate::path::FilePath;
 use folded::Folded;
 use origin::Origins;
 
-/// The log format that adds the trash and the sources' records.
-const TRASH_FORMAT: u32 = 7;
-/// The log format that adds the boot inventory.
-const INVENTORY_FORMAT: u32 = 11;
-
 /// The current version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileVersion {
@@ -399,14 +394,6 @@ impl State for TftpState {
 
     fn set_wall_offset(&mut self, offset_ms: i64) {
         self.wall_offset_ms = offset_ms;
-    }
-
-    fn format(&self) -> u32 {
-        match (self.has_inventory(), self.is_extended) {
-            (true, _) => INVENTORY_FORMAT,
-            (_, true) => TRASH_FORMAT,
-            _ => 0,
-        }
     }
 
     fn apply(&mut self, at: LogTime, command: Command) -> Outcome {

@@ -29,8 +29,6 @@ pub(crate) struct Survey {
     pub(crate) inventories: Vec<Inventory>,
     /// The newest membership in them.
     pub(crate) roster: Roster,
-    /// Whether a member runs commit 693aa96 or earlier, and so provides data only by admitting this one.
-    pub(crate) has_old_member: bool,
     /// How often this process has failed to rebuild its files.
     pub(crate) failed_repairs: u32,
 }
@@ -64,7 +62,6 @@ impl Survey {
         own.knows_promises()
             && self.roster.nodes.iter().any(|(id, _)| Some(*id) == own.node)
             && self.failed_repairs < FAILED_REPAIRS_MAX
-            && !self.has_old_member
     }
 
     pub(crate) fn decide(&self) -> Decision {

@@ -10,7 +10,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 use uuid::Uuid;
 use wal::Run;
 
@@ -41,8 +41,8 @@ impl Source {
         address: String,
         group: Uuid,
         is_merging: bool,
-    ) -> Result<(Self, Inventory), Code> {
-        let channel = dial(&address, member.certificates.clone()).map_err(|_| Code::InvalidArgument)?;
+    ) -> Option<(Self, Inventory)> {
+        let channel = dial(&address, member.certificates.clone()).ok()?;
         let mut client = RepairClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let request = RepairRequest {
             group: group.to_string(),
@@ -50,11 +50,8 @@ impl Source {
             ..RepairRequest::default()
         };
         let response = timeout(QUERY_TIMEOUT, client.survey(request.clone())).await;
-        let response = response
-            .map_err(|_| Code::DeadlineExceeded)?
-            .map_err(|status| status.code())?;
-        let inventory = serde_json::from_slice(&response.get_ref().bytes).map_err(|_| Code::DataLoss)?;
-        Ok((Self::Peer(client.into(), request), inventory))
+        let inventory = serde_json::from_slice(&response.ok()?.ok()?.get_ref().bytes).ok()?;
+        Some((Self::Peer(client.into(), request), inventory))
     }
 
     /// Reads the first entries of `run`; at least one.

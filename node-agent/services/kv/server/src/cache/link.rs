@@ -242,7 +242,7 @@ impl KvCacheLink {
             }
         }
         self.0.link_state.lock().doubts_group = false;
-        self.0.line.accept_group(Some(group));
+        self.0.line.accept_group(group);
         Ok(())
     }
 

@@ -123,7 +123,9 @@ impl FileUpstream for replication::edge::UpstreamLink {
         Self::followed_group(self)
     }
     fn accept_group(&self, group: Option<Uuid>) {
-        Self::accept_group(self, group);
+        if let Some(group) = group {
+            Self::accept_group(self, group);
+        }
     }
     fn refuse_empty_group(&self) -> String {
         Self::refuse_empty_group(self)

@@ -125,10 +125,6 @@ fn member_with_a_leader_rejoins_only_if_it_cannot_repair_in_place() {
         Decision::Rejoin
     );
     assert_eq!(
-        decide("1x1", |survey| survey.has_old_member = true),
-        Decision::Rejoin
-    );
-    assert_eq!(
         decide("1x1", |survey| survey.failed_repairs = FAILED_REPAIRS_MAX),
         Decision::Rejoin
     );
