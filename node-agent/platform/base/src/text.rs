@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::{fs, io};
 
+use encoding_rs::{Encoding, UTF_8};
+
 /// Reads a hand-edited text file, and applies [`strip_bom`].
 ///
 /// # Errors
@@ -15,23 +17,11 @@ pub fn read_text(path: &Path) -> io::Result<Vec<u8>> {
 /// PEM allows them. Input without a byte-order mark is returned unchanged.
 #[must_use]
 pub fn strip_bom(mut bytes: Vec<u8>) -> Vec<u8> {
-    let decode = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes[2..].chunks(2);
-        // A trailing odd byte becomes U+FFFD, which the caller's parser then rejects.
-        let units = units.map(|pair| pair.try_into().map_or(0xD800, unit));
-        let text: String = char::decode_utf16(units)
-            .map(|character| character.unwrap_or(char::REPLACEMENT_CHARACTER))
-            .collect();
-        text.into_bytes()
-    };
-    match bytes.as_slice() {
-        [0xEF, 0xBB, 0xBF, ..] => {
-            bytes.drain(..3);
-            bytes
-        }
-        [0xFF, 0xFE, ..] => decode(u16::from_le_bytes),
-        [0xFE, 0xFF, ..] => decode(u16::from_be_bytes),
-        _ => bytes,
+    match Encoding::for_bom(&bytes) {
+        None => bytes,
+        // Decoding would replace invalid bytes, which the caller's parser should report.
+        Some((encoding, length)) if encoding == UTF_8 => bytes.split_off(length),
+        Some((encoding, _)) => encoding.decode(&bytes).0.into_owned().into_bytes(),
     }
 }
 
@@ -89,6 +79,7 @@ mod tests {
         ] {
             assert_eq!(strip_bom(bytes.to_vec()), bytes);
         }
+        assert_eq!(strip_bom(b"\xef\xbb\xbfK\xe4se".to_vec()), b"K\xe4se");
         assert_eq!(strip_bom(b"\xff\xfea".to_vec()), "\u{fffd}".as_bytes());
     }
 }

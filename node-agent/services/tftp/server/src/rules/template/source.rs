@@ -1,5 +1,6 @@
 //! Reads a template's file: its encoding and its `#jinja2:` header. Pure.
 
+use encoding_rs::mem::decode_latin1;
 use minijinja::machinery::{Token, parse, tokenize};
 use minijinja::syntax::SyntaxConfig;
 
@@ -44,7 +45,7 @@ impl Source {
         let (text, is_latin1) = match String::from_utf8(bytes) {
             Ok(text) => (text, false),
             Err(error) if error.as_bytes().contains(&0) => return Err("it is not a text file".to_owned()),
-            Err(error) => (error.into_bytes().into_iter().map(char::from).collect(), true),
+            Err(error) => (decode_latin1(error.as_bytes()).into_owned(), true),
         };
         let mut options = Options::default();
         let (body, header_lines) = match text.trim_start_matches('\u{feff}').strip_prefix(HEADER) {
