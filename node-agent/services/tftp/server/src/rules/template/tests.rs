@@ -289,6 +289,31 @@ fn every_way_of_saving_a_table_gives_the_same_file() {
 }
 
 #[test]
+fn quotes_keep_a_cell_as_it_is_and_lines_are_counted_with_any_ending() {
+    let text = "a,b\n\n 5\" disk , \"x, \"\"y\"\" \" \n\"two\nlines\",\nlast,\"\"";
+    for ending in ["\n", "\r\n", "\r"] {
+        let (_, rows) = sheet_rows(text.replace('\n', ending).into_bytes()).unwrap();
+        let wanted = [
+            (3, ["5\" disk", "x, \"y\" "]),
+            (4, ["two\nlines", ""]),
+            (6, ["last", ""]),
+        ];
+        assert_eq!(
+            rows,
+            wanted.map(|(line, cells)| (line, cells.map(str::to_owned).to_vec()))
+        );
+    }
+    for (text, part) in [
+        ("a,b\n1,\"x\n2,\"y\"\n", "line 2: a quote is not closed"),
+        ("a,b\n1,\"x\"\"", "line 2: a quote is not closed"),
+        ("sep=§\na§b\n", "line 1: the separator must be ASCII"),
+    ] {
+        let error = sheet_rows(text.into()).unwrap_err();
+        assert!(error.starts_with(part), "{error}");
+    }
+}
+
+#[test]
 fn sheet_is_refused_if_it_ends_in_the_middle_of_a_row() {
     let read =
         |text: &str| sheet_rows(format!("name,disk,note\n{text}").into_bytes()).map(|(_, rows)| rows.len());

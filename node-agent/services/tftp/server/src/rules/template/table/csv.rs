@@ -1,10 +1,10 @@
 //! Splits CSV (RFC 4180) into records, with any separator and line ending. Pure.
 //!
-//! The `csv` crate accepts every input: after a quote that is never closed, it reads all further rows as one cell. Here
-//! that is an error.
+//! `csv-core` is asked for one cell at a time, because it has no option for two things that typed files need. A space
+//! may precede a quote, as in `a, "b, c"`. And a quote that is never closed must be an error, where the library reads
+//! all further rows as one cell.
 
-/// How far the end of a plain line is looked for, in bytes. A file may have no line feed at all.
-const PLAIN_LINE_BYTES_MAX: usize = 4096;
+use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 
 /// One row of a file.
 #[derive(Debug)]
@@ -19,98 +19,89 @@ pub(super) struct Record {
 
 /// Yields the records that have any text, and ends after an error.
 pub(super) struct Records<'a> {
-    rest: &'a str,
+    reader: Reader,
+    text: &'a str,
     separator: char,
-    line: usize,
+    /// The part of `text` that is not read yet.
+    rest: &'a str,
+    /// An offset into `text`, and its line. The library counts only line feeds.
+    counted: (usize, usize),
     /// The number of cells in the row that was yielded last.
     width: usize,
 }
 
 impl<'a> Records<'a> {
-    /// Reads `text`, which starts in `line` of its file.
-    pub(super) const fn new(text: &'a str, separator: char, line: usize) -> Self {
+    pub(super) fn new(text: &'a str, separator: u8) -> Self {
         Self {
+            reader: ReaderBuilder::new().delimiter(separator).build(),
+            text,
+            separator: separator.into(),
             rest: text,
-            separator,
-            line,
+            counted: (0, 1),
             width: 0,
         }
     }
 
-    /// Reads a row that has no quotes and ends with a line feed. Most do, and this is several times faster.
-    fn plain_record(&mut self) -> Option<Record> {
-        let end = self.rest[..self.rest.floor_char_boundary(PLAIN_LINE_BYTES_MAX)].find('\n')?;
-        let text = self.rest[..end].strip_suffix('\r').unwrap_or(&self.rest[..end]);
-        if text.contains('"') || text.contains('\r') {
-            return None;
-        }
-        let record = Record {
-            line: self.line,
-            cells: text
-                .split(self.separator)
-                .map(|cell| cell.trim().to_owned())
-                .collect(),
-            is_truncated: false,
-        };
-        (self.rest, self.line) = (&self.rest[end + 1..], self.line + 1);
-        Some(record)
+    /// Skips whitespace other than the separator and the characters in `kept`.
+    fn skip_whitespace(&mut self, kept: &[char]) {
+        let is_skipped = |next: char| next.is_whitespace() && next != self.separator && !kept.contains(&next);
+        self.rest = self.rest.trim_start_matches(is_skipped);
+    }
+
+    /// The line in which `rest`, an end of the text, starts.
+    fn line_of(&mut self, rest: &str) -> usize {
+        let ((start, line), end) = (self.counted, self.text.len() - rest.len());
+        let passed = &self.text[start..end];
+        let lone_returns = passed
+            .split('\r')
+            .skip(1)
+            .filter(|after| !after.starts_with('\n'));
+        self.counted = (end, line + passed.matches('\n').count() + lone_returns.count());
+        self.counted.1
     }
 
     fn record(&mut self) -> Result<Record, String> {
-        if let Some(record) = self.plain_record() {
-            return Ok(record);
-        }
-        let (line, mut cells) = (self.line, vec![self.cell()?]);
-        while let Some(rest) = self.rest.strip_prefix(self.separator) {
-            self.rest = rest;
-            cells.push(self.cell()?);
-        }
-        let is_truncated = self.rest.is_empty() && cells.len() < self.width;
-        let rest = self.rest.strip_prefix('\r').unwrap_or(self.rest);
-        self.rest = rest.strip_prefix('\n').unwrap_or(rest);
-        self.line += 1;
-        Ok(Record {
-            line,
-            cells,
-            is_truncated,
-        })
-    }
-
-    fn cell(&mut self) -> Result<String, String> {
-        let (start, line) = (self.rest, self.line);
-        let plain = self.until_cell_end().trim();
-        if !plain.starts_with('"') {
-            return Ok(plain.to_owned());
-        }
-        let mut rest = &start.trim_start()[1..];
-        let mut cell = String::new();
+        let (line, mut cells) = (self.line_of(self.rest), Vec::new());
         loop {
-            let Some((text, after)) = rest.split_once('"') else {
-                return Err(format!("line {line}: a quote is not closed"));
-            };
-            cell.push_str(text);
-            self.rest = after;
-            let Some(after_second) = after.strip_prefix('"') else {
-                break;
-            };
-            cell.push('"');
-            rest = after_second;
+            self.skip_whitespace(&LINE_ENDS);
+            let start = self.rest;
+            let (written, ends_record) = self.next_cell();
+            let trimmed =
+                written.trim_end_matches(|last: char| last.is_whitespace() || last == self.separator);
+            cells.push(unquoted(trimmed).ok_or_else(|| {
+                format!(
+                    "line {}: a quote is not closed, or text follows it: write a quote inside a cell as two",
+                    self.line_of(start)
+                )
+            })?);
+            if ends_record {
+                let is_truncated = !written.ends_with(LINE_ENDS) && cells.len() < self.width;
+                return Ok(Record {
+                    line,
+                    cells,
+                    is_truncated,
+                });
+            }
         }
-        if !self.until_cell_end().trim().is_empty() {
-            return Err(format!(
-                "line {line}: a quote is not closed, or text follows it: write a quote inside a cell as two"
-            ));
-        }
-        let cell = cell.replace("\r\n", "\n").replace('\r', "\n");
-        self.line += cell.matches('\n').count();
-        Ok(cell)
     }
 
-    fn until_cell_end(&mut self) -> &'a str {
-        let end = self.rest.find([self.separator, '\r', '\n']);
-        let (text, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
+    /// Returns the next cell as it is written, with the character that ends it, and whether its row ends there.
+    fn next_cell(&mut self) -> (&'a str, bool) {
+        let mut length = 0;
+        let ends_record = loop {
+            let (result, read, _) = self
+                .reader
+                .read_field(&self.rest.as_bytes()[length..], &mut [0; 64]);
+            length += read;
+            match result {
+                ReadFieldResult::InputEmpty | ReadFieldResult::OutputFull => {}
+                ReadFieldResult::Field { record_end } => break record_end,
+                ReadFieldResult::End => break true,
+            }
+        };
+        let (written, rest) = self.rest.split_at(length);
         self.rest = rest;
-        text
+        (written, ends_record)
     }
 }
 
@@ -118,7 +109,11 @@ impl Iterator for Records<'_> {
     type Item = Result<Record, String>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        while !self.rest.is_empty() {
+        loop {
+            self.skip_whitespace(&[]);
+            if self.rest.is_empty() {
+                return None;
+            }
             match self.record() {
                 Ok(record) if record.cells.iter().all(|cell| cell.trim().is_empty()) => {}
                 Ok(record) => {
@@ -131,6 +126,22 @@ impl Iterator for Records<'_> {
                 }
             }
         }
-        None
     }
 }
+
+/// A cell's value; `None` if it starts with a quote that does not close at its end.
+fn unquoted(cell: &str) -> Option<String> {
+    let Some(quoted) = cell.strip_prefix('"') else {
+        return Some(cell.to_owned());
+    };
+    let inner = quoted.strip_suffix('"')?;
+    let is_closed = inner.split("\"\"").all(|part| !part.contains('"'));
+    is_closed.then(|| {
+        inner
+            .replace("\"\"", "\"")
+            .replace("\r\n", "\n")
+            .replace('\r', "\n")
+    })
+}
+
+const LINE_ENDS: [char; 2] = ['\r', '\n'];

@@ -12,7 +12,7 @@ use super::{SheetRows, parse_mac};
 use crate::rules::template::error::shorten;
 
 /// Of two separators that fit equally well, the later one is used.
-const SEPARATORS: [char; 4] = ['|', '\t', ';', ','];
+const SEPARATORS: [u8; 4] = *b"|\t;,";
 /// Number of rows at the start in which the header and the MAC addresses are looked for.
 const SAMPLE_ROWS: usize = 20;
 /// Maximum number of columns. Every row takes memory for each of them, however short its line is.
@@ -37,7 +37,7 @@ const FORMULA_ERRORS: [&str; 8] = [
 
 /// How a file is laid out, if it has a given separator.
 struct Layout {
-    separator: char,
+    separator: u8,
     header: Record,
     /// Whether each column has a name.
     is_named: Vec<bool>,
@@ -138,7 +138,10 @@ impl Layout {
                 .then_some((separator, characters.as_str()))
         });
         let (separators, text) = match declared {
-            Some((separator, rest)) => (vec![separator], rest),
+            Some((separator, rest)) if separator.is_ascii() => (vec![separator as u8], rest),
+            Some(_) => {
+                return Err("line 1: the separator must be ASCII, such as a comma or a semicolon".to_owned());
+            }
             None => (SEPARATORS.to_vec(), text),
         };
         let layouts = separators
@@ -150,12 +153,12 @@ impl Layout {
             Err(_) => (false, 3),
         });
         let layout = best.expect("there is at least one separator")?;
-        let records = Records::new(text, layout.separator, 1);
+        let records = Records::new(text, layout.separator);
         Ok((layout, records))
     }
 
-    fn with(text: &str, separator: char) -> Result<Self, String> {
-        let mut records = Records::new(text, separator, 1);
+    fn with(text: &str, separator: u8) -> Result<Self, String> {
+        let mut records = Records::new(text, separator);
         let first = records.next().ok_or("it has no rows")??;
         let mut sample = vec![first];
         sample.extend(records.take(SAMPLE_ROWS).map_while(Result::ok));
@@ -220,7 +223,7 @@ impl Layout {
                 record.line,
                 column + 1,
                 self.header.line,
-                self.separator.escape_debug(),
+                self.separator.escape_ascii(),
             ));
         }
         let named = (0..self.header.cells.len()).filter(is_named);
