@@ -1,40 +1,25 @@
 //! Maps file name extensions to media types.
 
-/// The media types and their extensions. UEFI HTTP boot recognizes `application/efi`, and falls back to the file name
-/// for all other types (UEFI specification, 24.7.5.1.3).
-const TYPES: &[(&str, &[&str])] = &[
+/// The types that `mime_guess` lacks or names otherwise, and their extensions. UEFI HTTP boot recognizes
+/// `application/efi`, and falls back to the file name for all other types (UEFI specification, 24.7.5.1.3).
+const OWN_TYPES: &[(&str, &[&str])] = &[
     ("application/efi", &["efi"]),
-    ("application/gzip", &["gz", "tgz"]),
-    ("application/json", &["json"]),
-    ("application/pdf", &["pdf"]),
-    ("application/wasm", &["wasm"]),
+    ("application/gzip", &["tgz"]),
     ("application/x-tar", &["tar"]),
     ("application/x-xz", &["xz"]),
-    ("application/zip", &["zip"]),
     ("application/zstd", &["zst"]),
-    ("audio/mpeg", &["mp3"]),
-    ("audio/wav", &["wav"]),
     ("font/woff", &["woff"]),
-    ("font/woff2", &["woff2"]),
-    ("image/bmp", &["bmp"]),
-    ("image/gif", &["gif"]),
-    ("image/jpeg", &["jpg", "jpeg"]),
-    ("image/png", &["png"]),
-    ("image/svg+xml", &["svg"]),
     ("image/vnd.microsoft.icon", &["ico"]),
-    ("image/webp", &["webp"]),
-    ("text/css", &["css"]),
-    ("text/csv", &["csv"]),
-    ("text/html", &["html", "htm"]),
-    ("text/javascript", &["js", "mjs"]),
+    ("text/javascript", &["mjs"]),
     (
         "text/plain; charset=utf-8",
         &[
             "txt", "cfg", "conf", "ini", "ipxe", "ks", "log", "md", "seed", "sh", "yaml", "yml",
         ],
     ),
-    ("text/xml", &["xml"]),
 ];
+
+const UNKNOWN: &str = "application/octet-stream";
 
 /// How a file is presented to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +35,7 @@ impl Media {
     /// the content, as with uploads and templates.
     pub(crate) fn of(names: [&str; 2], is_from_clients: bool) -> Self {
         let media_type = names.into_iter().find_map(by_extension);
-        let media_type = media_type.unwrap_or("application/octet-stream");
+        let media_type = media_type.unwrap_or(UNKNOWN);
         let can_have_scripts = media_type.ends_with("html") || media_type.ends_with("xml");
         Self {
             media_type,
@@ -62,8 +47,11 @@ impl Media {
 fn by_extension(name: &str) -> Option<&'static str> {
     let (_, extension) = name.rsplit_once('.')?;
     let has_it = |known: &[&str]| known.iter().any(|known| extension.eq_ignore_ascii_case(known));
-    let found = TYPES.iter().find(|(_, known)| has_it(known));
-    found.map(|(media_type, _)| *media_type)
+    let own = OWN_TYPES.iter().find(|(_, known)| has_it(known));
+    // The library's unregistered and vendor types mislead: `.rpm` would be RealAudio, and `example.org` a Lotus file.
+    let is_standard = |found: &&str| *found != UNKNOWN && !found.contains("/x-") && !found.contains("/vnd.");
+    own.map(|(media_type, _)| *media_type)
+        .or_else(|| mime_guess::from_ext(extension).first_raw().filter(is_standard))
 }
 
 #[cfg(test)]
@@ -78,6 +66,10 @@ mod tests {
             (["index.html", ""], false, ("text/html", false)),
             (["index.html", ""], true, ("text/html", true)),
             (["a.svg", ""], true, ("image/svg+xml", true)),
+            (["a.xhtml", ""], true, ("application/xhtml+xml", true)),
+            (["shim.bin", "boot.efi"], false, ("application/efi", false)),
+            (["web.example.org", "a.JSON"], true, ("application/json", false)),
+            (["a.rpm", "a.iso"], false, ("application/octet-stream", false)),
             (["vmlinuz", "a.0"], true, ("application/octet-stream", false)),
         ] {
             let media = Media::of(names, is_from_clients);
