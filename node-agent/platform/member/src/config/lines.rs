@@ -1,7 +1,8 @@
 //! Finds the line of a JSON or YAML file that causes a validation error. Pure.
 //!
-//! Validation runs on typed values, which know no positions. So parts of the document are left out until the error
-//! goes away.
+//! Validation runs on typed values, which know no positions. `serde_path_to_error` cannot name the field either: its
+//! path ends at a tagged union or a flattened struct, and a service's options are inside both. So parts of the document
+//! are left out until the error goes away.
 
 use std::collections::BTreeMap;
 

@@ -31,7 +31,8 @@ const EXPANDED_VALUES_MAX: usize = 100_000;
 type Mistake = (u64, String);
 
 impl Parsed {
-    /// The text is JSON if it starts with `{`, unless `path` ends in `.yaml` or `.yml`.
+    /// The text is JSON if it starts with `{`, unless `path` ends in `.yaml` or `.yml`. The YAML parser alone will
+    /// not do: it takes mistakes in JSON, such as a `//` comment in a list, for text.
     pub(crate) fn new(path: &Path, text: String) -> anyhow::Result<Self> {
         let is_yaml = !text.trim_start().starts_with('{')
             || path.extension().is_some_and(|end| end == "yaml" || end == "yml");
