@@ -52,14 +52,7 @@ impl ClientVerifier {
                 some => lists.extend(some),
             }
         }
-        // An editor may append a line ending to a list in DER, which etcd accepts.
-        let read = |list: &[u8]| {
-            let mut bare = [&b""[..], b"\n", b"\r\n"]
-                .into_iter()
-                .filter_map(|end| list.strip_suffix(end));
-            bare.find_map(x509::revocations)
-        };
-        let revoked: Option<_> = lists.iter().map(|list| read(list)).collect();
+        let revoked: Option<_> = lists.iter().map(|list| x509::revocations(list)).collect();
         let revoked: Vec<_> = revoked.ok_or("a revocation list is invalid: it must be in PEM or DER")?;
         Ok(Self {
             subjects: trusted.subjects(),
