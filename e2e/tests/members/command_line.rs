@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::ensure;
 use e2e::clock::DEADLINE;
-use e2e::machines::{CONFIG_FILE, Machines};
+use e2e::machines::Machines;
 use e2e::{Group, Setup, Site, eventually};
 use rustix::process::Signal;
 use serde_json::json;
@@ -85,14 +85,15 @@ fn machine_with_only_a_hub_needs_no_flags_and_reports_a_repeated_key() -> anyhow
             "seeds: [10.0.0.1]\nsecretFile: {}\nservice:\n  kind: adc\n  name: First\n",
             secret.display()
         );
-        machines.write_file(1, "member.json", format!("{yaml}  name: Last # again\n"))?;
-        machines.start_configured(1)?;
-        let apply = format!("config apply {CONFIG_FILE}");
+        machines.write_file(1, "member.yaml", format!("{yaml}  name: Last # again\n"))?;
+        let file = "/var/lib/quorate/member.yaml";
+        machines.start(1, &["run", "--config", file])?;
+        let apply = format!("config apply {file}");
         let repeated = "line 6: the key `name` is repeated";
         machines.await_cli("status --check", 4, repeated)?;
         machines.cli_says("config show", 0, "Last")?;
         machines.cli_says(&apply, 1, repeated)?;
-        machines.write_file(1, "member.json", yaml)?;
+        machines.write_file(1, "member.yaml", yaml)?;
         machines.reload(1)?;
         eventually("the edit is committed, and the alarm ends", DEADLINE, || {
             machines.cli_says("config show", 0, "First")?;

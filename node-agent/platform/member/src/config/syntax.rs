@@ -31,11 +31,10 @@ const EXPANDED_VALUES_MAX: usize = 100_000;
 type Mistake = (u64, String);
 
 impl Parsed {
-    /// The text is JSON if it starts with `{`, unless `path` ends in `.yaml` or `.yml`. The YAML parser alone will
-    /// not do: it takes mistakes in JSON, such as a `//` comment in a list, for text.
+    /// The text is JSON if `path` ends in `.json`, and otherwise YAML, of which JSON is a subset. The YAML parser alone
+    /// would take mistakes in JSON, such as a `//` comment in a list, for text.
     pub(crate) fn new(path: &Path, text: String) -> anyhow::Result<Self> {
-        let is_yaml = !text.trim_start().starts_with('{')
-            || path.extension().is_some_and(|end| end == "yaml" || end == "yml");
+        let is_yaml = !path.extension().is_some_and(|end| end.eq_ignore_ascii_case("json"));
         let (value, repeated) = match is_yaml {
             true => (
                 yaml(&text, DuplicateKeyPolicy::LastWins),
@@ -44,7 +43,11 @@ impl Parsed {
             false => (json(&text), json::<UniqueKeys>(&text).err()),
         };
         let located = |(line, why): Mistake| format!("{}, line {line}: {why}", path.display());
-        let Value::Object(fields) = value.map_err(|mistake| anyhow!(located(mistake)))? else {
+        let value = value.map_err(|mistake| match is_yaml || text.trim_start().starts_with('{') {
+            true => anyhow!(located(mistake)),
+            false => anyhow!("{}: name it .yaml if it is YAML", located(mistake)),
+        });
+        let Value::Object(fields) = value? else {
             bail!("{} must hold a JSON object or a YAML mapping", path.display());
         };
         // A slip of the indentation leaves `tokensFile:` or `users:` without a value, which would lift the restriction.
@@ -226,6 +229,20 @@ mod tests {
             Value::from(parsed.fields),
             json!({"seeds": ["10.0.0.1"], "service": service})
         );
+    }
+
+    #[test]
+    fn extension_chooses_the_parser_and_json_gives_the_same_fields_in_both() {
+        let named = |name: &str, text: &str| Parsed::new(Path::new(name), text.to_owned());
+        let text = "{\r\n\t\"a\":[1,\"\\u00e4\\/\\ud83d\\ude00\",\"no\"],\r\n\t\"b\":null,\"c\":{\"d\":1.5}\r\n}";
+        for name in ["a.json", "A.JSON", "a.yaml", "a.conf", "/dev/stdin"] {
+            let fields = Value::from(named(name, text).unwrap().fields);
+            let expected = json!({"a": [1, "ä/😀", "no"], "b": null, "c": {"d": 1.5}});
+            assert_eq!(fields, expected, "{name}");
+        }
+        assert!(named("a.json", "{\"a\": [// none\n]}").is_err());
+        let why = named("a.json", "a: 1").unwrap_err().to_string();
+        assert!(why.ends_with("name it .yaml if it is YAML"), "{why}");
     }
 
     #[test]

@@ -13,11 +13,16 @@ fn check(
 fn refusal(text: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("map"), "r ^a b\nr ( c\n").unwrap();
-    std::fs::write(dir.path().join("tftp.json"), text).unwrap();
-    let error = read(&dir.path().join("tftp.json"), ServiceKind::Tftp, check)
+    let name = if text.starts_with('{') {
+        "tftp.json"
+    } else {
+        "tftp.yaml"
+    };
+    std::fs::write(dir.path().join(name), text).unwrap();
+    let error = read(&dir.path().join(name), ServiceKind::Tftp, check)
         .unwrap_err()
         .to_string();
-    error.split_once("tftp.json").unwrap().1.to_owned()
+    error.split_once(name).unwrap().1.to_owned()
 }
 
 #[test]
