@@ -15,6 +15,12 @@ use serde::{Deserialize, Deserializer, Serialize};
 pub struct Bytes(pub u64);
 
 impl Bytes {
+    /// The size as the length of something in memory, or else the largest such length.
+    #[must_use]
+    pub fn in_memory(self) -> usize {
+        usize::try_from(self.0).unwrap_or(usize::MAX)
+    }
+
     /// The largest size, used to mean "no limit".
     pub const MAX: Self = Self(u64::MAX);
 

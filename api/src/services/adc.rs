@@ -5,6 +5,7 @@ pub mod resource;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -355,6 +356,20 @@ options! {
         /// Threads that serve connections; 0 for one per CPU, but at most 8.
         [restart]
         threads: u16 = 0, 0..=64;
+    }
+}
+
+impl AdcLimitOptions {
+    /// `keepAliveSeconds` as a duration.
+    #[must_use]
+    pub fn keep_alive(&self) -> Duration {
+        Duration::from_secs(self.keep_alive_seconds.into())
+    }
+
+    /// `slowReaderSecondsMax` as a duration.
+    #[must_use]
+    pub fn slow_reader_max(&self) -> Duration {
+        Duration::from_secs(self.slow_reader_seconds_max.into())
     }
 }
 

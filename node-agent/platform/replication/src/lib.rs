@@ -61,7 +61,6 @@ pub use membership::recovery::disk::RECOVERY_FAILED;
 pub use node::Node;
 pub use node::log_export::{Continuity, ExportError, ExportedLog};
 pub use node::replica::Replica;
-pub use node::service::Service;
 pub use node::volatile::VolatileTable;
 pub use raft::leadership::Lease;
 pub use storage::backup::{

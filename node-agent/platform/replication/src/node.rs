@@ -12,7 +12,6 @@ mod peer_server;
 mod repair_server;
 pub(crate) mod replica;
 pub(crate) mod reports;
-pub(crate) mod service;
 pub(crate) mod volatile;
 mod write_probe;
 

@@ -17,12 +17,13 @@ mod settings;
 mod tls;
 mod worker;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use net::front::ConnectionLimit;
-use replication::{Replica, ServeError, Service, Shutdown};
+use replication::{Replica, ServeError, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
@@ -33,99 +34,80 @@ pub use settings::{Configure, LiveSettings};
 pub use tls::Tls;
 
 use accept::Acceptor;
-use adc_core::session::Policy;
 use adc_core::state::{AdcState, Class, Limits, Order, OrderError, folded};
 use adc_core::vault::Vault;
 use counters::Counters;
 use peer_client::PeerClient;
+use settings::WorkerShared;
 use worker::{TO_HUB_MAX, WorkerHandle};
 
 /// Maximum number of worker threads when their number is derived from the CPU count.
 const THREADS_MAX: usize = 8;
 
-/// Options of the ADC hub service.
+/// What the server needs beside its replica.
 pub struct Options {
     /// The TCP address for clients.
     pub listen: SocketAddr,
     /// A socket already bound to `listen`. The parent process holds it, so that the port stays open during a failover.
     pub socket: Option<std::net::TcpListener>,
-    /// An additional TCP address at which clients reach this particular member.
-    pub member_listen: Option<SocketAddr>,
-    /// Whether only the leader accepts clients.
-    pub leader_only: bool,
-    /// The options that may change. Each new value takes effect at once, and disconnects no user.
+    /// The hub's options.
     pub live: watch::Receiver<Arc<LiveSettings>>,
-    /// The rights of each class, and the filters.
-    pub policy: watch::Receiver<Arc<Policy>>,
-    /// The virtual IPs. Their users are told to reconnect when the leader changes.
-    pub virtual_ips: watch::Receiver<Vec<IpAddr>>,
     /// Receives the certificate that the hub has made, while it serves that one.
     pub own_certificate: watch::Sender<Option<Tls>>,
     /// Carries out `+set` on the leader. Without it the command is refused.
     pub configure: Option<Configure>,
     /// Encrypts passwords at rest. Without it, no account can be registered.
     pub vault: Option<Arc<Vault>>,
-    /// Number of worker threads that serve connections; 0: one per CPU, at most 8.
-    pub threads: usize,
     /// Counters of this member for Prometheus.
     pub metrics: Metrics,
 }
 
-/// The ADC hub, as a service that is replicated by Raft.
-pub struct Adc;
-
-impl Service for Adc {
-    type Options = Options;
-    type State = AdcState;
-
-    fn serve(
-        options: Options,
-        replica: Replica<AdcState>,
-        until: Shutdown,
-    ) -> impl Future<Output = Result<(), ServeError>> + Send {
-        // The box keeps the server's code in this crate, instead of compiling it again in the caller's.
-        async move {
-            let live = options.live.clone();
-            let counters = Arc::new(Counters::new(options.metrics.clone()));
-            let common = Arc::new(live.borrow().for_workers(counters.clone()));
-            let (to_hub, from_workers) = mpsc::channel(TO_HUB_MAX);
-            let workers = (0..threads(&options))
-                .map(|number| WorkerHandle::start(number, common.clone(), to_hub.clone()))
-                .collect::<Result<Vec<_>, _>>()
-                .map_err(|error| ServeError(format!("starting a thread for connections: {error}")))?;
-            drop(to_hub);
-            let (ready, is_ready) = watch::channel(false);
-            let orders = workers.iter().map(|worker| worker.orders.clone()).collect();
-            let limit = ConnectionLimit::new(0, 0);
-            live.borrow().set_limit(&limit);
-            let acceptor = Acceptor::new(limit.clone(), replica.clone(), counters.clone(), orders, is_ready);
-            let health = replica.health();
-            let (link, from_peers) = PeerClient::new(replica.clone(), options.configure.clone());
-            let parts = hub::Parts {
-                replica,
-                link,
-                from_peers,
-                workers,
-                from_workers,
-                live: live.clone(),
-                vault: options.vault.clone(),
-                policy: options.policy.clone(),
-                virtual_ips: options.virtual_ips.clone(),
-                own_certificate: options.own_certificate.clone(),
-                counters,
-                ready,
-                tasks: TaskTracker::new(),
-            };
-            let serving =
-                async { tokio::join!(acceptor.run(&options), settings::follow(live, &limit, health)) };
-            tokio::select! {
-                _ = serving => {}
-                () = hub::run(parts, &until) => {}
-            }
-            Ok(())
+/// Runs the hub on this member until shutdown is requested.
+pub fn serve(
+    options: Options,
+    replica: Replica<AdcState>,
+    until: Shutdown,
+) -> BoxFuture<'static, Result<(), ServeError>> {
+    // The box keeps the server's code in this crate, instead of compiling it again in the caller's.
+    async move {
+        let live = options.live.clone();
+        let counters = Arc::new(Counters::new(options.metrics.clone()));
+        let first = live.borrow().clone();
+        let common = WorkerShared::new(first.clone(), first.tls.clone(), counters.clone());
+        let (to_hub, from_workers) = mpsc::channel(TO_HUB_MAX);
+        let workers = (0..threads(first.settings.limits.threads.into()))
+            .map(|number| WorkerHandle::start(number, common.clone(), to_hub.clone()))
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| ServeError(format!("starting a thread for connections: {error}")))?;
+        drop(to_hub);
+        let (ready, is_ready) = watch::channel(false);
+        let orders = workers.iter().map(|worker| worker.orders.clone()).collect();
+        let limit = ConnectionLimit::new(0, 0);
+        first.set_limit(&limit);
+        let acceptor = Acceptor::new(limit.clone(), replica.clone(), counters.clone(), orders, is_ready);
+        let health = replica.health();
+        let (link, from_peers) = PeerClient::new(replica.clone(), options.configure.clone());
+        let parts = hub::Parts {
+            replica,
+            link,
+            from_peers,
+            workers,
+            from_workers,
+            live: live.clone(),
+            vault: options.vault.clone(),
+            own_certificate: options.own_certificate.clone(),
+            counters,
+            ready,
+            tasks: TaskTracker::new(),
+        };
+        let serving = async { tokio::join!(acceptor.run(&options), settings::follow(live, &limit, health)) };
+        tokio::select! {
+            _ = serving => {}
+            () = hub::run(parts, &until) => {}
         }
-        .boxed()
+        Ok(())
     }
+    .boxed()
 }
 
 /// Expands an operator's order into the orders to propose.
@@ -162,8 +144,8 @@ fn renaming(
     })
 }
 
-fn threads(options: &Options) -> usize {
-    match options.threads {
+fn threads(configured: usize) -> usize {
+    match configured {
         0 => std::thread::available_parallelism()
             .map_or(1, std::num::NonZero::get)
             .min(THREADS_MAX),

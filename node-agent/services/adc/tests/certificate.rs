@@ -9,13 +9,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use adc::server::{LiveSettings, Tls};
-use adc::{Adc, Metrics, Options};
-use adc_core::session::{About, Rate, Rates, Settings};
-use adc_core::state::{AdcState, Limits};
+use adc::server::{LiveSettings, Metrics, Options, Tls, serve};
+use adc_core::state::AdcState;
 use data_encoding::BASE32_NOPAD;
+use operator_api::config::AdcSettings;
 use prometheus::Registry;
-use replication::{Durability, Node, NodeOptions, Service as _, Shutdown, Timing};
+use replication::{Durability, Node, NodeOptions, Shutdown, Timing};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use tokio::sync::watch;
@@ -24,71 +23,18 @@ use uuid::Uuid;
 /// Timeout of every wait. It is generous enough for any machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn settings() -> Settings {
-    let rate = Rate {
-        burst: 10,
-        every: Duration::from_secs(1),
-    };
-    Settings {
-        name: "A Hub".to_owned(),
-        description: String::new(),
-        motd: String::new(),
-        rules: String::new(),
-        self_registration: false,
-        redirect_when_full: None,
-        users_max: 10,
-        about: About::default(),
-        hybrid: None,
-        setup_max: TIMEOUT,
-        share_bytes_min: 0,
-        slots_min: 0,
-        hubs_max: 10,
-        search_chars_min: 3,
-        rates: Rates {
-            chat: rate,
-            private: rate,
-            search: rate,
-            info: rate,
-            other: rate,
-        },
-    }
-}
-
 fn options(socket: std::net::TcpListener, tls: Tls) -> Options {
-    let live = LiveSettings {
-        limits: Limits {
-            users_max: 10,
-            reserved_places: 0,
-            grace_ms: 1000,
-            history_lines_max: 0,
-            registered_only: false,
-            exact_nicks: false,
-            accounts_max: 10,
-            bans_max: 10,
-        },
-        settings: settings(),
-        connections_max: 10,
-        connections_per_address_max: 0,
-        line_bytes_max: 1 << 16,
-        send_queue_bytes_max: 1 << 20,
-        slow_reader_max: TIMEOUT,
-        keep_alive: TIMEOUT,
-        history_lines_on_join: 0,
-        proxies: Vec::new(),
-        tls: Some(tls),
-    };
+    let mut settings = AdcSettings::at(socket.local_addr().unwrap(), None);
+    (settings.hub.name, settings.limits.threads) = ("A Hub".to_owned(), 1);
+    settings.limits.keep_alive_seconds = TIMEOUT.as_secs().try_into().unwrap();
+    let live = LiveSettings::new(&settings, Some(tls), Vec::new()).unwrap();
     Options {
         listen: socket.local_addr().unwrap(),
         socket: Some(socket),
-        member_listen: None,
-        leader_only: false,
         live: watch::channel(Arc::new(live)).1,
-        policy: watch::channel(Arc::default()).1,
-        virtual_ips: watch::channel(Vec::new()).1,
         own_certificate: watch::Sender::new(None),
         configure: None,
         vault: None,
-        threads: 1,
         metrics: Metrics::register(&Registry::new()).unwrap(),
     }
 }
@@ -179,7 +125,7 @@ async fn renewed_certificate_serves_new_users_and_a_broken_one_is_ignored() {
     let service = std::thread::spawn(move || {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build().unwrap();
-        runtime.block_on(Adc::serve(options, replica, stop))
+        runtime.block_on(serve(options, replica, stop))
     });
     let mut early = User::connect(hub, &first).unwrap();
     assert_eq!(tls.keyprint(), keyprint(&first));

@@ -8,15 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use kv_core::Policy;
 use kv_server::server::{LiveSettings, StatusHandle, load_tokens};
-use kv_server::{AccessFiles, Kv, Metrics, Options};
+use kv_server::{Metrics, Options};
 use member::config::{Effective, LiveConfig};
 use member::health::{ClientPorts, Port, Protocol};
 use member::service::{Inputs, Member, Started, serve, start_node};
 use operator_api::Bytes;
-use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvSettings, ServiceSettings};
-use replication::Service as _;
+use operator_api::config::{KV_STORAGE_BYTES_MAX, KvSettings, ServiceSettings};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -43,10 +41,8 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         listen: client_address,
         socket,
         cache: cache.as_ref().map(|(cache, _)| cache.clone()),
-        member_listen: kv.member_listen,
         live: live.clone(),
         outbox_file: member.data_dir.join("outbox"),
-        access: access_files(kv),
         metrics,
         shown: shown.clone(),
     };
@@ -55,7 +51,7 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         .register(Box::new(gauges))
         .context("registering metrics")?;
     let (state, member_address, limits) = (replica.clone(), kv.member_listen, live);
-    let served = serve(Kv::serve(options, replica.clone(), member.until));
+    let served = serve(kv_server::serve(options, replica.clone(), member.until));
     let (running, checked) = (shown.clone(), check_access_files(config.clone(), shown.clone()));
     let serving = Box::pin(async {
         tokio::select! {
@@ -137,37 +133,14 @@ fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
     let (limits, is_cache) = (&kv.limits, inputs.effective.config.cache.is_some());
     let tokens = inputs.get("service.tokensFile", kv.tokens_file.as_ref());
     Ok(LiveSettings {
-        value_bytes_max: usize::try_from(limits.value_bytes_max.0).context("kv option valueBytesMax")?,
+        settings: Arc::new(kv.clone()),
         // An edge cache is limited by its own budget, not by the group's quota.
         quota_bytes: if is_cache {
             u64::MAX
         } else {
             quota(limits.storage_bytes_max)
         },
-        connections_max: usize::try_from(limits.connections_max).context("kv option connectionsMax")?,
-        doubt: Duration::from_secs(limits.unknown_after_seconds.into()),
-        policies: kv
-            .conflicts
-            .iter()
-            .map(|some| (some.prefix.clone(), policy(some.policy)))
-            .collect(),
         tokens: tokens.map(load_tokens).transpose().map_err(|why| anyhow!(why))?,
-        etcd: Arc::new(kv_server::server::EtcdSettings {
-            history_kept_for: (limits.history_seconds > 0)
-                .then(|| Duration::from_secs(limits.history_seconds.into())),
-            history_bytes_max: Some(limits.history_bytes_max.0.min(KV_STORAGE_BYTES_MAX.0))
-                .filter(|bytes| *bytes > 0),
-            transaction_ops_max: limits.transaction_ops_max as usize,
-            progress_interval: Duration::from_secs(limits.progress_notify_seconds.into()),
-            client_url: limits.advertised_client_url.clone(),
-            cors_origins: limits.cors_origins.clone(),
-            user_token_ttl: limits
-                .user_token_seconds
-                .map(|seconds| Duration::from_secs(seconds.get().into())),
-            allowed_client_hostnames: limits.allowed_client_hostnames.clone(),
-            client_crl_file: kv.client_crl_file.clone(),
-            metrics_listen: kv.metrics_listen,
-        }),
     })
 }
 
@@ -186,20 +159,3 @@ fn quota(wanted: Bytes) -> u64 {
 
 // A full store must fit into a snapshot, including its MVCC history, which adds up to a quarter of the quota.
 const _: () = assert!(KV_STORAGE_BYTES_MAX.0 / 4 * 5 < replication::STATE_BYTES_MAX);
-
-fn access_files(kv: &KvSettings) -> AccessFiles {
-    let tls = kv.tls.as_ref();
-    AccessFiles {
-        tls: tls.map(|tls| (tls.cert_file.clone(), tls.key_file.clone())),
-        client_ca: kv.client_ca_file.clone(),
-    }
-}
-
-const fn policy(policy: KvConflictPolicy) -> Policy {
-    match policy {
-        KvConflictPolicy::Arrival => Policy::Arrival,
-        KvConflictPolicy::Base => Policy::Base,
-        KvConflictPolicy::Latest => Policy::Latest,
-        KvConflictPolicy::KeepQuorum => Policy::KeepQuorum,
-    }
-}

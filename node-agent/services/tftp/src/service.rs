@@ -25,13 +25,13 @@ use member::kubernetes::Route;
 use member::service::{Checked, Inputs, Member, Started, serve, start_node};
 use operator_api::MemberConfig;
 use operator_api::config::{LOCAL_ROOT, TftpSettings};
-use replication::{Node, Replica, ServeError, Service as _, Shutdown, VolatileTable};
+use replication::{Node, Replica, ServeError, Shutdown, VolatileTable};
 use tftp_core::state::TftpState;
 use tftp_server::content::ContentStore;
 use tftp_server::files::{ContentRestorer, Files};
 use tftp_server::http::{HttpOptions, HttpServer};
 use tftp_server::requests::{Controls, Metrics};
-use tftp_server::tftp::{MovingAddress, Options, Tftp};
+use tftp_server::tftp::{MovingAddress, Options};
 use tokio::sync::watch;
 
 use crate::admin::Adapter;
@@ -78,7 +78,7 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let lacks = lacks(files.clone(), sources.pending(), replica.volatile());
     let web = web(tftp, member.sockets, &options, &replica)?;
     let web = serve_web(web, member.until.clone());
-    let service = Tftp::serve(options, replica.clone(), member.until);
+    let service = tftp_server::tftp::serve(options, replica.clone(), member.until);
     let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
     let admin = Adapter::new(
         files.clone(),

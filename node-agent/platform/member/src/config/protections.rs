@@ -10,8 +10,8 @@ use anyhow::{Context as _, bail};
 use base::StateFile;
 use base::atomic::Fsync;
 use operator_api::MemberConfig;
-use operator_api::config::group::{GroupConfig, Scope};
 use operator_api::config::Lapse;
+use operator_api::config::group::{GroupConfig, Scope};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

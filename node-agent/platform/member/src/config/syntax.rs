@@ -34,7 +34,9 @@ impl Parsed {
     /// The text is JSON if `path` ends in `.json`, and otherwise YAML, of which JSON is a subset. The YAML parser alone
     /// would take mistakes in JSON, such as a `//` comment in a list, for text.
     pub(crate) fn new(path: &Path, text: String) -> anyhow::Result<Self> {
-        let is_yaml = !path.extension().is_some_and(|end| end.eq_ignore_ascii_case("json"));
+        let is_yaml = !path
+            .extension()
+            .is_some_and(|end| end.eq_ignore_ascii_case("json"));
         let (value, repeated) = match is_yaml {
             true => (
                 yaml(&text, DuplicateKeyPolicy::LastWins),
@@ -234,7 +236,8 @@ mod tests {
     #[test]
     fn extension_chooses_the_parser_and_json_gives_the_same_fields_in_both() {
         let named = |name: &str, text: &str| Parsed::new(Path::new(name), text.to_owned());
-        let text = "{\r\n\t\"a\":[1,\"\\u00e4\\/\\ud83d\\ude00\",\"no\"],\r\n\t\"b\":null,\"c\":{\"d\":1.5}\r\n}";
+        let text =
+            "{\r\n\t\"a\":[1,\"\\u00e4\\/\\ud83d\\ude00\",\"no\"],\r\n\t\"b\":null,\"c\":{\"d\":1.5}\r\n}";
         for name in ["a.json", "A.JSON", "a.yaml", "a.conf", "/dev/stdin"] {
             let fields = Value::from(named(name, text).unwrap().fields);
             let expected = json!({"a": [1, "ä/😀", "no"], "b": null, "c": {"d": 1.5}});

@@ -26,13 +26,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use data_encoding::BASE32_NOPAD;
+use operator_api::config::AdcSettings;
 use subtle::ConstantTimeEq;
 
 use crate::message::{Cid, Features, Header, LineBuilder, Message, Redirects, Salt, Sid, password_answer};
 use crate::state::{Class, Departure, Refusal};
 
-pub use flood::{Bucket, Rate, Rates};
-pub use hybrid::{Hybrid, Unproved};
+pub use hybrid::{Unproved, request_second_address};
 pub use login::Login;
 pub use nat::Nat;
 pub use policy::Policy;
@@ -40,54 +40,6 @@ pub use refusal::Barred;
 
 /// Number of invalid lines tolerated before the login completes.
 const SETUP_ERRORS_MAX: u32 = 8;
-/// Settings shared by all sessions of a hub.
-#[derive(Debug, Clone)]
-pub struct Settings {
-    /// The hub's name.
-    pub name: String,
-    /// The hub's description, which clients show.
-    pub description: String,
-    /// The message of the day, sent to each user at login.
-    pub motd: String,
-    /// The response to `+rules`.
-    pub rules: String,
-    /// Users may register their own nick.
-    pub self_registration: bool,
-    /// Where a client is sent when the hub is full. Several addresses are separated by commas: the client may
-    /// choose.
-    pub redirect_when_full: Option<String>,
-    /// Maximum number of users, as reported to hub list pingers.
-    pub users_max: u32,
-    /// Further hub information for hub list pingers.
-    pub about: About,
-    /// The hub's addresses at which dual-stack clients validate their second IP address. `None` disables HBRI.
-    pub hybrid: Option<Hybrid>,
-    /// Login timeout.
-    pub setup_max: Duration,
-    /// Bytes that a guest must share, at login and at each change. Registered users need not.
-    pub share_bytes_min: u64,
-    /// Upload slots that a guest must offer. Registered users need not.
-    pub slots_min: u32,
-    /// Maximum number of hubs, including this one, in which a guest may be an unregistered user.
-    pub hubs_max: u32,
-    /// Minimum length of a search that is not for a hash. Chinese characters and Korean syllables count twice.
-    pub search_chars_min: u32,
-    /// Rate limits for users. Operators are exempt.
-    pub rates: Rates,
-}
-
-/// Hub information for hub list pingers (ADC-EXT, PING). Empty fields are omitted.
-#[derive(Debug, Clone, Default)]
-pub struct About {
-    /// The hub's public address.
-    pub address: String,
-    /// The address of the hub's website.
-    pub website: String,
-    /// Name of the network that the hub belongs to.
-    pub network: String,
-    /// Name of the hub's owner.
-    pub owner: String,
-}
 
 /// Hub statistics for hub list pingers.
 #[derive(Debug, Clone, Copy, Default)]
@@ -230,7 +182,7 @@ enum Phase {
 
 /// The protocol state of one client connection.
 pub struct Session {
-    settings: Arc<Settings>,
+    settings: Arc<AdcSettings>,
     origin: Origin,
     nat: Option<Arc<Nat>>,
     phase: Phase,
@@ -250,9 +202,9 @@ pub struct Session {
 impl Session {
     /// A session for a client that has connected and said nothing.
     #[must_use]
-    pub fn new(settings: Arc<Settings>, origin: Origin) -> Self {
+    pub fn new(settings: Arc<AdcSettings>, origin: Origin) -> Self {
         Self {
-            buckets: flood::Buckets::new(&settings.rates),
+            buckets: flood::Buckets::new(&settings.limits.flood_limits),
             settings,
             origin,
             nat: None,
@@ -269,8 +221,8 @@ impl Session {
 
     /// Replaces the settings. The user's rate limits start again. A new requirement, such as a share size, applies
     /// when the user next reports that value.
-    pub fn reconfigure(&mut self, settings: Arc<Settings>) {
-        self.buckets = flood::Buckets::new(&settings.rates);
+    pub fn reconfigure(&mut self, settings: Arc<AdcSettings>) {
+        self.buckets = flood::Buckets::new(&settings.limits.flood_limits);
         self.settings = settings;
     }
 
@@ -321,7 +273,8 @@ impl Session {
     /// session is over.
     #[must_use]
     pub fn deadline(&self) -> Option<Duration> {
-        (!self.is_normal() && !self.is_closed()).then_some(self.settings.setup_max)
+        (!self.is_normal() && !self.is_closed())
+            .then(|| Duration::from_secs(self.settings.admission.setup_seconds_max.into()))
     }
 
     /// Handles one input, and returns what the driver has to do, in order. `now` counts from the start of the
@@ -495,7 +448,7 @@ impl Session {
         }
         self.phase = Phase::Normal { class };
         let settings = self.settings.clone();
-        for line in settings.motd.lines() {
+        for line in settings.hub.motd.lines() {
             self.send(LineBuilder::new("IMSG").arg(line));
         }
         if self.has_menus && class >= Class::Operator {

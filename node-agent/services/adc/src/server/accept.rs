@@ -1,12 +1,13 @@
 //! Accepts connections within the limits, and hands them to the threads that serve them.
 
 use std::io::Write as _;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use adc_core::state::{AdcState, LinkId};
 use net::front::{ConnectionLimit, LEADER_PORT, LeaderPort, Listener, MEMBER_PORT, Permit, Port, Turn};
+use operator_api::config::AdcFrontends;
 use replication::Replica;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
@@ -19,12 +20,20 @@ const TOO_MANY: &[u8] =
     b"ISTA 230 Too\\smany\\sconnections\\sfrom\\syour\\saddress\nIQUI AAAA MSToo\\smany\\sconnections TL60\n";
 
 impl Options {
+    fn is_leader_only(&self) -> bool {
+        self.live.borrow().settings.frontends == AdcFrontends::Leader
+    }
+
+    fn member_listen(&self) -> Option<SocketAddr> {
+        self.live.borrow().settings.member_listen
+    }
+
     /// The ports that every member opens, by their names in its health. Each is reported as well once it is open.
     #[must_use]
     pub fn ports(&self) -> Vec<&'static str> {
-        let hub = (!self.leader_only).then_some(LEADER_PORT);
+        let hub = (!self.is_leader_only()).then_some(LEADER_PORT);
         hub.into_iter()
-            .chain(self.member_listen.map(|_| MEMBER_PORT))
+            .chain(self.member_listen().map(|_| MEMBER_PORT))
             .collect()
     }
 }
@@ -100,7 +109,7 @@ impl Acceptor {
 
     /// Serves the address that only this member has. Returns if there is none.
     async fn serve_member_port(&self, options: &Options) {
-        let Some(address) = options.member_listen else {
+        let Some(address) = options.member_listen() else {
             return;
         };
         let port = Port::tcp(MEMBER_PORT, address, self.replica.health());
@@ -112,7 +121,7 @@ impl Acceptor {
     async fn serve_hub_port(&self, options: &Options) {
         let mut port = LeaderPort::tcp(options.listen, self.replica.clone());
         let open = || Listener::open(options.listen, options.socket.as_ref());
-        if !options.leader_only {
+        if !options.is_leader_only() {
             let listener = port.open_at_every_member(open).await;
             tokio::join!(self.accept(&listener), port.report_term());
             return;

@@ -20,13 +20,11 @@ mod throttle;
 mod virtual_ips;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use adc_core::message::{Sid, SidBlock};
-use adc_core::session::{Policy, Settings};
-use adc_core::state::{AdcState, Claim, Event, Limits, LinkId};
+use adc_core::state::{AdcState, Claim, Event, LinkId};
 use adc_core::vault::Vault;
 use bytes::{Bytes, BytesMut};
 use replication::{NodeId, Replica, Shutdown};
@@ -42,7 +40,7 @@ use super::id_map::IdMap;
 use super::peer_client::{FromPeers, Incoming, PeerClient, PeerNotice, ValidationRequest};
 use super::relays::{RelayResult, Relays};
 use super::roster::Roster;
-use super::settings::LiveSettings;
+use super::settings::{LiveSettings, WorkerShared};
 use super::worker::WorkerHandle;
 use maintenance::Maintenance;
 
@@ -66,8 +64,6 @@ pub(super) struct Parts {
     pub(super) workers: Vec<WorkerHandle>,
     pub(super) from_workers: mpsc::Receiver<Vec<ToHub>>,
     pub(super) live: watch::Receiver<Arc<LiveSettings>>,
-    pub(super) policy: watch::Receiver<Arc<Policy>>,
-    pub(super) virtual_ips: watch::Receiver<Vec<IpAddr>>,
     pub(super) own_certificate: watch::Sender<Option<super::Tls>>,
     pub(super) vault: Option<Arc<Vault>>,
     pub(super) counters: Arc<Counters>,
@@ -119,7 +115,7 @@ pub(super) struct Hub {
     broadcast: Broadcast,
     chat: Chat,
     logins: Logins,
-    options: OptionsInForce,
+    options: Arc<LiveSettings>,
 }
 
 /// The session IDs that this member may hand out.
@@ -160,15 +156,6 @@ struct Logins {
     throttle: throttle::LoginThrottle,
 }
 
-/// The options, in the forms that the hub task and its connections read.
-struct OptionsInForce {
-    limits: Limits,
-    settings: Arc<Settings>,
-    live: Arc<LiveSettings>,
-    policy: Arc<Policy>,
-    history_on_join: usize,
-}
-
 /// The hub task's input channels, except the channel from the worker threads.
 struct Results {
     responses: mpsc::Receiver<BatchResponse>,
@@ -188,13 +175,12 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
         () = joined(&replica) => {}
         () = until.requested() => return,
     }
-    let (mut policy, mut virtual_ips) = (parts.policy.clone(), parts.virtual_ips.clone());
     let mut transfers = replica.transfer_notices();
     let (mut hub, mut from_workers, mut results) = Hub::new(parts);
-    hub.set_virtual_ips(virtual_ips.borrow_and_update().clone());
+    hub.set_virtual_ips(hub.options.virtual_ips.clone());
     hub.compare();
     hub.follow_certificate();
-    hub.set_policy(policy.borrow_and_update().clone());
+    hub.reconfigure_workers();
     let mut applied = replica.applied();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -204,9 +190,7 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
             Some(batch) = from_workers.recv() => hub.hear(batch),
             _ = applied.changed() => {}
             Ok(()) = live.changed() => hub.reconfigure(live.borrow_and_update().clone()),
-            Ok(()) = policy.changed() => hub.set_policy(policy.borrow_and_update().clone()),
             Some((sid, text)) = results.settings.recv() => hub.say_to(sid, &text),
-            Ok(()) = virtual_ips.changed() => hub.set_virtual_ips(virtual_ips.borrow_and_update().clone()),
             Some(notice) = transfers.recv() => hub.prepare_transfer(notice),
             Some(result) = results.responses.recv() => hub.responses(result),
             Some(result) = results.passed.recv() => hub.relays.passed(result),
@@ -264,13 +248,7 @@ impl Hub {
         let (setter, settings) = bot::Setter::new(link.clone(), tasks.clone());
         let (maintenance, pulses) = Maintenance::new(link, me, limits, tasks);
         let hub = Self {
-            options: OptionsInForce {
-                limits,
-                settings: Arc::new(live.settings.clone()),
-                live: live.clone(),
-                policy: Arc::default(),
-                history_on_join: live.history_lines_on_join,
-            },
+            options: live,
             logins: Logins {
                 orphans: clients::Orphans::default(),
                 second_addresses: seconds,
@@ -315,12 +293,12 @@ impl Hub {
 
     /// Puts changed options into force, and tells the users if the hub's name or description has changed.
     fn reconfigure(&mut self, live: Arc<LiveSettings>) {
-        let former = std::mem::replace(&mut self.options.settings, Arc::new(live.settings.clone()));
-        (self.options.limits, self.options.history_on_join) = (live.limits, live.history_lines_on_join);
+        let former = std::mem::replace(&mut self.options, live.clone());
         (self.batcher.limits, self.maintenance.limits) = (live.limits, live.limits);
-        self.options.live = live.clone();
+        self.set_virtual_ips(live.virtual_ips.clone());
         self.reconfigure_workers();
-        let (name, description) = (&live.settings.name, &live.settings.description);
+        let (name, description) = (&live.settings.hub.name, &live.settings.hub.description);
+        let former = &former.settings.hub;
         if *name != former.name {
             self.all(super::render::hub_name(name).as_bytes());
         }
@@ -329,15 +307,8 @@ impl Hub {
         }
     }
 
-    fn set_policy(&mut self, policy: Arc<Policy>) {
-        self.options.policy = policy;
-        self.reconfigure_workers();
-    }
-
     fn reconfigure_workers(&mut self) {
-        let mut common = self.options.live.for_workers(self.counters.clone());
-        (common.tls, common.nat) = (self.tls(), Arc::new(self.options.policy.nat.clone()));
-        let common = Arc::new(common);
+        let common = WorkerShared::new(self.options.clone(), self.tls(), self.counters.clone());
         self.seal();
         for worker in &mut self.workers {
             worker.outbox.push(ToWorker::Reconfigure(common.clone()));

@@ -3,67 +3,110 @@
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use adc_core::peer::Setting;
-use adc_core::session::{Nat, Settings};
-use adc_core::state::{BanTarget, Limits};
+use adc_core::session::bot::ban_target;
+use adc_core::session::{Nat, Policy};
+use adc_core::state::{BanTarget, Class, Limits};
+use anyhow::{anyhow, ensure};
 use net::front::ConnectionLimit;
+use operator_api::config::{AdcClass, AdcSettings};
 use replication::Health;
 use tokio::sync::watch;
 
 use super::counters::Counters;
 use super::tls::{CERTIFICATE, Tls};
 
-/// The options that take effect without a restart. Every number must be positive, unless its field documents a meaning for 0.
+/// The defaults of `loginHistoryHours` and `chatLinesMax`.
+const LOGIN_HISTORY_HOURS: u16 = 7 * 24;
+const CHAT_LINES_MAX: u16 = 30;
+
+/// The options in force, and what is parsed or loaded from them. A change disconnects no user.
 #[derive(Debug, Clone)]
 pub struct LiveSettings {
-    /// Limits that the replicated state enforces. `exact_nicks` must not change while the hub runs.
+    /// The options as they are declared.
+    pub settings: Arc<AdcSettings>,
+    /// The limits that travel in the log's commands.
     pub limits: Limits,
-    /// Settings shared by all client sessions.
-    pub settings: Settings,
-    /// Maximum number of connections of this member at the same time.
-    pub connections_max: u32,
-    /// Maximum number of connections of one address at the same time; 0: no limit.
-    pub connections_per_address_max: u32,
-    /// Maximum number of bytes of a line that a client sends. Longer lines are dropped. A change applies to new connections.
-    pub line_bytes_max: usize,
-    /// Maximum number of bytes queued for sending to one user. The limit grows to 4 KiB times the hub's user count if
-    /// that is more.
-    pub send_queue_bytes_max: usize,
-    /// A user that reads nothing for this long is disconnected.
-    pub slow_reader_max: Duration,
-    /// Idle time after which a user is sent an empty keep-alive line. A dead connection is closed after about the same
-    /// time.
-    pub keep_alive: Duration,
-    /// Number of chat history lines sent to each user at login.
-    pub history_lines_on_join: usize,
+    /// The rights of each class, and the filters.
+    pub policy: Policy,
     /// Networks of load balancers, whose connections start with a PROXY header.
     pub proxies: Vec<BanTarget>,
     /// The certificate for `adcs://`. Without it the hub makes its own, if it has a vault.
     pub tls: Option<Tls>,
+    /// The virtual IPs. Their users are told to reconnect when the leader changes.
+    pub virtual_ips: Vec<IpAddr>,
 }
 
 impl LiveSettings {
-    pub(super) fn for_workers(&self, counters: Arc<Counters>) -> WorkerShared {
-        WorkerShared {
-            settings: Arc::new(self.settings.clone()),
-            rules: Rules {
-                line_bytes_max: self.line_bytes_max,
-                queue_bytes_max: self.send_queue_bytes_max,
-                slow_reader_max: self.slow_reader_max,
-                keep_alive: self.keep_alive,
-            },
-            tls: self.tls.clone(),
-            proxies: self.proxies.clone(),
-            nat: Arc::default(),
-            counters,
-        }
+    /// Parses the options. The error names the option that is invalid.
+    pub fn new(adc: &AdcSettings, tls: Option<Tls>, virtual_ips: Vec<IpAddr>) -> anyhow::Result<Self> {
+        Ok(Self {
+            settings: Arc::new(adc.clone()),
+            limits: limits(adc),
+            policy: policy_of(adc)?,
+            proxies: networks("proxyNetworks", &adc.limits.proxy_networks)?,
+            tls,
+            virtual_ips,
+        })
     }
 
     pub(super) fn set_limit(&self, limit: &ConnectionLimit) {
-        let connections_max = usize::try_from(self.connections_max).unwrap_or(usize::MAX);
-        limit.set(connections_max, self.connections_per_address_max);
+        let limits = &self.settings.limits;
+        limit.set(
+            limits.connections_max as usize,
+            limits.connections_per_address_max,
+        );
+    }
+}
+
+fn policy_of(adc: &AdcSettings) -> anyhow::Result<Policy> {
+    let class = |class| match class {
+        AdcClass::Guest => Class::Guest,
+        AdcClass::Registered => Class::Registered,
+        AdcClass::Operator => Class::Operator,
+        AdcClass::Owner => Class::Owner,
+    };
+    let admission = &adc.admission;
+    ensure!(
+        admission.tls_class_min.is_none() || adc.tls.is_some() || adc.password_key_file.is_some(),
+        "adc option tlsClassMin needs tls, or a passwordKeyFile so that the hub can make its own certificate"
+    );
+    let mut policy = Policy::default();
+    policy.chat = class(admission.chat_class_min);
+    policy.private = class(admission.private_class_min);
+    policy.search = class(admission.search_class_min);
+    policy.download = class(admission.download_class_min);
+    policy.tls = admission.tls_class_min.map(class);
+    let lines_max = admission.chat_lines_max.unwrap_or(CHAT_LINES_MAX);
+    policy.chat_lines_max = (lines_max > 0).then_some(lines_max.into());
+    policy.nat.networks = networks("natNetworks", &admission.nat_networks)?;
+    policy.nat.address = admission.nat_address;
+    policy.visits_for_ms = u64::from(adc.hub.login_history_hours.unwrap_or(LOGIN_HISTORY_HOURS)) * 3_600_000;
+    policy.forbid(&admission.forbidden_nicks, &admission.forbidden_words);
+    Ok(policy)
+}
+
+fn networks(option: &str, networks: &[String]) -> anyhow::Result<Vec<BanTarget>> {
+    let network = |text: &String| match ban_target(text) {
+        network @ BanTarget::Network { .. } => Ok(network),
+        _ => Err(anyhow!(
+            "adc option {option}: `{text}` is not a network such as 10.0.0.0/8"
+        )),
+    };
+    networks.iter().map(network).collect()
+}
+
+fn limits(adc: &AdcSettings) -> Limits {
+    Limits {
+        users_max: adc.admission.users_max,
+        reserved_places: adc.admission.reserved_places,
+        grace_ms: adc.admission.grace_seconds.saturating_mul(1000),
+        history_lines_max: adc.hub.history_lines_max,
+        registered_only: adc.admission.registered_only,
+        exact_nicks: adc.admission.exact_nicks,
+        accounts_max: adc.limits.accounts_max,
+        bans_max: adc.limits.bans_max,
     }
 }
 
@@ -95,30 +138,34 @@ pub(super) async fn follow(
     }
 }
 
-/// Settings and counters shared by all connections of a member.
+/// What all connections of a member share.
 #[derive(Debug)]
 pub(super) struct WorkerShared {
-    pub(super) settings: Arc<Settings>,
-    pub(super) rules: Rules,
+    pub(super) live: Arc<LiveSettings>,
+    /// The configured certificate, or else the hub's own.
     pub(super) tls: Option<Tls>,
-    /// Networks of load balancers, whose connections start with a PROXY header.
-    pub(super) proxies: Vec<BanTarget>,
     pub(super) nat: Arc<Nat>,
     pub(super) counters: Arc<Counters>,
 }
 
 impl WorkerShared {
+    pub(super) fn new(live: Arc<LiveSettings>, tls: Option<Tls>, counters: Arc<Counters>) -> Arc<Self> {
+        let nat = Arc::new(live.policy.nat.clone());
+        Arc::new(Self {
+            live,
+            tls,
+            nat,
+            counters,
+        })
+    }
+
     /// Whether this is the address of a load balancer.
     pub(super) fn is_proxy(&self, address: IpAddr) -> bool {
-        self.proxies.iter().any(|network| network.holds(address))
+        self.live.proxies.iter().any(|network| network.holds(address))
     }
-}
 
-/// Limits that each connection keeps to.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Rules {
-    pub(super) line_bytes_max: usize,
-    pub(super) queue_bytes_max: usize,
-    pub(super) slow_reader_max: Duration,
-    pub(super) keep_alive: Duration,
+    /// The limit of one user's send queue, in bytes.
+    pub(super) fn queue_bytes_max(&self) -> usize {
+        self.live.settings.limits.send_queue_bytes_max.in_memory()
+    }
 }

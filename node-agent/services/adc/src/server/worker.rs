@@ -417,7 +417,7 @@ impl Worker {
 
     /// Writes to all clients for which something waits.
     fn flush(&mut self) {
-        let limit = self.common.rules.queue_bytes_max;
+        let limit = self.common.queue_bytes_max();
         let limit = limit.max(self.common.counters.users() * QUEUE_BYTES_PER_USER);
         for link in std::mem::take(&mut self.dirty) {
             self.write(link, limit);
@@ -439,7 +439,7 @@ impl Worker {
 
     /// Drops the users with the longest queues, until the rest is within [`UNSHARED_BYTES_MAX`].
     fn drop_slowest(&mut self) {
-        let limit = UNSHARED_BYTES_MAX.max(self.common.rules.queue_bytes_max.saturating_mul(2));
+        let limit = UNSHARED_BYTES_MAX.max(self.common.queue_bytes_max().saturating_mul(2));
         let connections = self.connections.values_mut();
         let mut behind: Vec<_> = connections
             .filter(|connection| connection.unshared_bytes() > 0)

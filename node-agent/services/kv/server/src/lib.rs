@@ -15,4 +15,4 @@ pub mod requests;
 pub mod server;
 pub mod transport;
 
-pub use server::{AccessFiles, Kv, KvCacheLink, KvCacheOptions, Metrics, Options};
+pub use server::{KvCacheLink, KvCacheOptions, Metrics, Options, serve};

@@ -47,6 +47,6 @@ pub mod writes;
 
 pub use error::RequestError;
 pub use handles::{Handles, MemberTasks, RequestSettings, start};
-pub use limits::{EtcdSettings, LiveSettings, RequestLimits};
+pub use limits::{LiveSettings, RequestLimits};
 pub use requester::Requester;
 pub use upstream::Upstream;

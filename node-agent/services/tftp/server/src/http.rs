@@ -147,10 +147,10 @@ impl HttpServer {
             };
             let port = Port::tcp(Self::PORT, self.options.listen, self.replica.health());
             let mut settings = self.controls.settings.clone();
-            let limit = ConnectionLimit::new(settings.borrow_and_update().http_connections_max, 0);
+            let limit = ConnectionLimit::new(settings.borrow_and_update().http_connections_max(), 0);
             let resize = async {
                 while settings.changed().await.is_ok() {
-                    limit.set(settings.borrow_and_update().http_connections_max, 0);
+                    limit.set(settings.borrow_and_update().http_connections_max(), 0);
                 }
                 std::future::pending().await
             };

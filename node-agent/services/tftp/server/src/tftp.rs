@@ -19,8 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use net::front::{LeaderPort, Turn};
-use replication::{Replica, ServeError, Service, Shutdown};
+use replication::{Replica, ServeError, Shutdown};
 use tftp_core::state::TftpState;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -87,9 +88,6 @@ impl From<&Options> for Backend {
     }
 }
 
-/// The TFTP service, as `replication` runs it on each member.
-pub struct Tftp;
-
 /// State shared by the server's tasks.
 struct Context {
     options: Options,
@@ -105,57 +103,53 @@ impl Context {
     }
 }
 
-impl Service for Tftp {
-    type Options = Options;
-    type State = TftpState;
-
-    fn serve(
-        options: Options,
-        replica: Replica<TftpState>,
-        until: Shutdown,
-    ) -> impl Future<Output = Result<(), ServeError>> + Send {
-        // The box keeps the server's code in this crate, instead of compiling it again in the caller's.
-        async move {
-            let files = options.files.clone();
-            let (answerer, mut relayed) = relay::answerer(&files);
-            let (answerer, handed_over) = read_only::handover::answerer(answerer);
-            let request_log = options.metrics.request_log().clone();
-            replica.set_request_handler(request_log.clone().answerer(answerer));
-            let position_table = options.metrics.position_table();
-            let context = Arc::new(Context {
-                volatile: VolatileDownloads::new(replica.clone()),
-                options,
-                replica,
-                position_table,
-            });
-            let told = context.replica.told();
-            // Run background work in separate tasks, so that a packet wakes only the leader's loop.
-            let mut beside = JoinSet::new();
-            let keeping_until = until.clone();
-            beside.spawn(async move { files.run(keeping_until).await });
-            beside.spawn(listen(context.clone(), told));
-            beside.spawn(maintain(context.clone()));
-            beside.spawn(request_log.share(context.replica.clone()));
-            beside.spawn(
-                context
-                    .options
-                    .controls
-                    .clone()
-                    .maintain_naming(context.options.files.clone(), context.replica.clone()),
-            );
-            beside.spawn(read_only::continue_downloads(context.clone(), handed_over));
-            let port = LeaderPort::udp(context.options.listen, context.replica.clone());
-            let kept = KeptPort::new(&context.options, port.port());
-            if let Some(kept) = &kept {
-                beside.spawn(kept.notice_pauses());
-            }
-            tokio::select! {
-                Some(ended) = beside.join_next() => ended.map_err(|error| ServeError(error.to_string())),
-                () = alternate(&context, port, kept, &mut relayed, &until) => Ok(()),
-            }
+/// Runs the TFTP server on this member until shutdown is requested.
+pub fn serve(
+    options: Options,
+    replica: Replica<TftpState>,
+    until: Shutdown,
+) -> BoxFuture<'static, Result<(), ServeError>> {
+    // The box keeps the server's code in this crate, instead of compiling it again in the caller's.
+    async move {
+        let files = options.files.clone();
+        let (answerer, mut relayed) = relay::answerer(&files);
+        let (answerer, handed_over) = read_only::handover::answerer(answerer);
+        let request_log = options.metrics.request_log().clone();
+        replica.set_request_handler(request_log.clone().answerer(answerer));
+        let position_table = options.metrics.position_table();
+        let context = Arc::new(Context {
+            volatile: VolatileDownloads::new(replica.clone()),
+            options,
+            replica,
+            position_table,
+        });
+        let told = context.replica.told();
+        // Run background work in separate tasks, so that a packet wakes only the leader's loop.
+        let mut beside = JoinSet::new();
+        let keeping_until = until.clone();
+        beside.spawn(async move { files.run(keeping_until).await });
+        beside.spawn(listen(context.clone(), told));
+        beside.spawn(maintain(context.clone()));
+        beside.spawn(request_log.share(context.replica.clone()));
+        beside.spawn(
+            context
+                .options
+                .controls
+                .clone()
+                .maintain_naming(context.options.files.clone(), context.replica.clone()),
+        );
+        beside.spawn(read_only::continue_downloads(context.clone(), handed_over));
+        let port = LeaderPort::udp(context.options.listen, context.replica.clone());
+        let kept = KeptPort::new(&context.options, port.port());
+        if let Some(kept) = &kept {
+            beside.spawn(kept.notice_pauses());
         }
-        .boxed()
+        tokio::select! {
+            Some(ended) = beside.join_next() => ended.map_err(|error| ServeError(error.to_string())),
+            () = alternate(&context, port, kept, &mut relayed, &until) => Ok(()),
+        }
     }
+    .boxed()
 }
 
 /// Switches between the leader and follower roles as leadership changes, until shutdown is requested.

@@ -12,18 +12,16 @@ use bytes::Bytes;
 use futures::stream;
 use prometheus::Registry;
 use replication::{
-    Durability, Leadership, MembershipError, Node, NodeOptions, Replica, ServeError, Service as _, Shutdown,
-    Timing,
+    Durability, Leadership, MembershipError, Node, NodeOptions, Replica, ServeError, Shutdown, Timing,
 };
 use tempfile::TempDir;
 use tftp_core::path::FilePath;
 use tftp_core::state::TftpState;
-use tftp_core::transfer::Limits;
 use tftp_server::content::ContentStore;
 use tftp_server::files::{FileLimits, Files};
 use tftp_server::requests::{Controls, LiveSettings, Metrics};
 use tftp_server::rules::{UploadRule, Uploads};
-use tftp_server::tftp::{MovingAddress, Options, Tftp};
+use tftp_server::tftp::{MovingAddress, Options, serve};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -284,7 +282,7 @@ async fn start_member(
         absent: None,
         metrics: Metrics::register(&Registry::new()).unwrap(),
     };
-    services.spawn(Tftp::serve(options, replica.clone(), Shutdown::new()));
+    services.spawn(serve(options, replica.clone(), Shutdown::new()));
     Member {
         routing,
         node,
@@ -581,16 +579,13 @@ async fn upload_continues_from_a_remapped_port_after_a_failover() {
 }
 
 fn controls() -> Controls {
+    let mut declared = operator_api::config::TftpSettings::at(([127, 0, 0, 1], 0).into());
+    let limits = &mut declared.limits;
+    (limits.sessions_max, limits.sessions_per_client_max) = (10, 10);
+    (limits.retransmissions_max, limits.idle_seconds_max) = (5, PATIENCE.as_secs().try_into().unwrap());
+    (limits.block_size_max, limits.window_size_max) = (1468, 8);
     let settings = LiveSettings {
-        sessions_max: 10,
-        sessions_per_client_max: 10,
-        limits: Limits {
-            retransmissions_max: 5,
-            idle_max: PATIENCE,
-        },
-        block_size_max: 1468,
-        fragments: false,
-        window_size_max: 8,
+        declared,
         naming: Arc::default(),
         uploads: Uploads {
             rules: vec![UploadRule {
@@ -601,8 +596,6 @@ fn controls() -> Controls {
             }],
             bytes_max: 1 << 20,
         },
-        lists_directories: false,
-        http_connections_max: 1,
     };
     Controls {
         settings: watch::channel(Arc::new(settings)).1,

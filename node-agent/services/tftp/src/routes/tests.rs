@@ -219,7 +219,7 @@ async fn files_are_stored_read_listed_and_removed() {
 #[tokio::test]
 async fn broken_body_stores_nothing() {
     let member = leader();
-    let chunks = [Ok(Bytes::from("ab")), Err(std::io::Error::other("gone"))];
+    let chunks = [Ok(Bytes::from("ab")), Err(io::Error::other("gone"))];
     let (status, body) = member
         .change("PUT", "/v1/files/a", Body::from_stream(stream::iter(chunks)))
         .await;
@@ -235,7 +235,7 @@ async fn refused_body_is_drained_so_that_the_client_sees_the_response() {
         let count = Arc::clone(&read);
         let chunks = stream::iter(0..5).map(move |_| {
             count.fetch_add(1, Ordering::Relaxed);
-            Ok::<_, std::io::Error>(Bytes::from("piece"))
+            Ok::<_, io::Error>(Bytes::from("piece"))
         });
         let request = Request::put("/v1/files/a").header("authorization", format!("Bearer {token}"));
         let (status, ..) = asked.send(request.body(Body::from_stream(chunks)).unwrap()).await;

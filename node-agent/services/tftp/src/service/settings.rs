@@ -1,8 +1,7 @@
-//! Translates the TFTP options that may change while the member runs.
+//! Compiles the TFTP options that may change while the member runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use member::config::{Effective, Reconfigure};
@@ -10,7 +9,6 @@ use member::service::Inputs;
 use net::outbound::Proxies;
 use operator_api::config::{Deployment, FileSource, ServiceSettings, TftpSettings};
 use replication::Health;
-use tftp_core::transfer::Limits;
 use tftp_server::files::{FileLimits, Files};
 use tftp_server::requests::LiveSettings;
 use tftp_server::rules::{UploadRule, Uploads};
@@ -53,7 +51,6 @@ pub(super) fn reconfigure(
 
 pub(super) fn live(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
     let tftp = of(inputs.effective)?;
-    let (limits, http) = (&tftp.limits, tftp.http.as_ref().map(|http| &http.limits));
     let mut naming = naming::naming(
         tftp,
         inputs.get("service.mapFile", tftp.map_file.as_ref()),
@@ -70,19 +67,9 @@ pub(super) fn live(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
         naming = naming.with_guard(prefix, naming::naming(rules, map_file, users)?);
     }
     Ok(LiveSettings {
-        sessions_max: limits.sessions_max,
-        sessions_per_client_max: limits.sessions_per_client_max,
-        limits: Limits {
-            retransmissions_max: limits.retransmissions_max,
-            idle_max: Duration::from_secs(limits.idle_seconds_max.into()),
-        },
-        block_size_max: limits.block_size_max,
-        fragments: limits.fragments,
-        window_size_max: limits.window_size_max,
+        declared: tftp.clone(),
         naming: Arc::new(naming),
         uploads: uploads(tftp)?,
-        lists_directories: http.is_some_and(|http| http.list_directories),
-        http_connections_max: http.map_or(0, |http| http.connections_max as usize),
     })
 }
 

@@ -2,35 +2,12 @@
 
 use std::time::Duration;
 
-/// A limit: `burst` messages at once, and one more each time that `every` has passed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rate {
-    /// Messages that may come at once.
-    pub burst: u32,
-    /// How long until one more message is allowed; zero: no limit.
-    pub every: Duration,
-}
-
-/// Rates for each kind of message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rates {
-    /// Messages to many: the main chat.
-    pub chat: Rate,
-    /// Private messages.
-    pub private: Rate,
-    /// Searches. A passive DC++ client (one that accepts no incoming connections) sends each search twice, to different
-    /// sets of users.
-    pub search: Rate,
-    /// Changes of `INF`.
-    pub info: Rate,
-    /// Everything else: results, requests to connect.
-    pub other: Rate,
-}
+use operator_api::config::{AdcFloodLimits, AdcRate};
 
 /// A token bucket for one kind of message. Its level is kept as the time at which it will be full.
 #[derive(Debug, Clone, Copy)]
-pub struct Bucket {
-    rate: Rate,
+pub(super) struct Bucket {
+    rate: AdcRate,
     full_at: Duration,
     /// Whether the last message was refused: a user is told of the first refusal only.
     refusing: bool,
@@ -48,8 +25,7 @@ pub(super) enum Verdict {
 
 impl Bucket {
     /// A full bucket.
-    #[must_use]
-    pub const fn new(rate: Rate) -> Self {
+    const fn new(rate: AdcRate) -> Self {
         Self {
             rate,
             full_at: Duration::ZERO,
@@ -58,8 +34,9 @@ impl Bucket {
     }
 
     pub(super) fn take(&mut self, now: Duration) -> Verdict {
-        let full_at = self.full_at.max(now) + self.rate.every;
-        if full_at > now + self.rate.every * self.rate.burst {
+        let every = Duration::from_millis(self.rate.interval_milliseconds.into());
+        let full_at = self.full_at.max(now) + every;
+        if full_at > now + every * self.rate.burst {
             return if std::mem::replace(&mut self.refusing, true) {
                 Verdict::Again
             } else {
@@ -81,7 +58,7 @@ pub(super) struct Buckets {
 }
 
 impl Buckets {
-    pub(super) const fn new(rates: &Rates) -> Self {
+    pub(super) const fn new(rates: &AdcFloodLimits) -> Self {
         Self {
             chat: Bucket::new(rates.chat),
             private: Bucket::new(rates.private),

@@ -1,6 +1,6 @@
 //! The state PROTOCOL: the feature negotiation between client and hub (ADC 1.0.3, SUP, SID; ADC-EXT, PING, RDEX).
 
-use super::{Census, Output, Phase, Session, Settings};
+use super::{AdcSettings, Census, Output, Phase, Session};
 use crate::message::{Header, LineBuilder, Message, PROTOCOLS, Sid};
 
 /// Maximum size of a client's `SUP` features, in bytes. A longer list is treated as empty.
@@ -8,7 +8,7 @@ const OFFER_BYTES_MAX: usize = 256;
 impl Session {
     /// Handles the first line of a connection.
     pub(super) fn greeted(&mut self, message: &Message<'_>) {
-        if self.settings.hybrid.is_some() && message.header == Header::Hub && &message.command == b"TCP" {
+        if self.settings.hub.hybrid.is_some() && message.header == Header::Hub && &message.command == b"TCP" {
             self.proves(message);
             return;
         }
@@ -51,13 +51,13 @@ impl Session {
         self.phase = Phase::Identify { offer };
         // The hub does not announce compression (ZLIF), because it would then have to accept compressed input. It still
         // sends compressed lines to clients that announce ZLIF.
-        let hybrid = self.settings.hybrid.map_or("", |_| "ADHBRI");
+        let hybrid = self.settings.hub.hybrid.as_ref().map_or("", |_| "ADHBRI");
         self.send(LineBuilder::new("ISUP ADBASE ADTIGR ADUCM0 ADUCMD ADPING").raw(hybrid));
         self.send(LineBuilder::new("ISID").arg(&sid.to_string()));
         let settings = self.settings.clone();
         let info = LineBuilder::new("IINF CT32")
-            .named("NI", &settings.name)
-            .named("DE", &settings.description)
+            .named("NI", &settings.hub.name)
+            .named("DE", &settings.hub.description)
             .named("AP", "Quorate")
             .named("VE", env!("CARGO_PKG_VERSION"))
             .named("RP", PROTOCOLS);
@@ -69,10 +69,10 @@ impl Session {
 }
 
 /// Adds to the hub's `INF` the statistics that hub list crawlers (pingers) ask for.
-fn for_pinger(info: LineBuilder, settings: &Settings, census: Census) -> LineBuilder {
-    let about = &settings.about;
+fn for_pinger(info: LineBuilder, settings: &AdcSettings, census: Census) -> LineBuilder {
+    let about = &settings.hub;
     let texts = [
-        ("HH", &about.address),
+        ("HH", &about.public_address),
         ("WS", &about.website),
         ("NE", &about.network),
         ("OW", &about.owner),
@@ -82,12 +82,14 @@ fn for_pinger(info: LineBuilder, settings: &Settings, census: Census) -> LineBui
         ("SS", census.share_bytes),
         ("SF", census.files),
         ("UP", census.uptime_s),
-        ("MS", settings.share_bytes_min),
-        ("ML", settings.slots_min.into()),
-        ("XU", settings.hubs_max.into()),
-        ("MC", settings.users_max.into()),
+        ("MS", settings.admission.share_bytes_min.0),
+        ("ML", settings.admission.slots_min.into()),
+        ("XU", settings.admission.hubs_max.into()),
+        ("MC", settings.admission.users_max.into()),
     ];
-    let told = texts.into_iter().filter(|(_, text)| !text.is_empty());
+    let told = texts
+        .into_iter()
+        .filter_map(|(name, text)| Some((name, text.as_ref().filter(|text| !text.is_empty())?)));
     let info = told.fold(info, |info, (name, text)| info.named(name, text));
     numbers
         .into_iter()

@@ -10,39 +10,32 @@
 //!     banned: <- ISTA 231, closed     to the user: ISTA 231, IQUI <sid> ... TL-1, closed
 //! ```
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
+
+use operator_api::config::AdcSettings;
 
 use super::refusal::Banned;
 use super::{Origin, Output, Phase, Session};
 use crate::message::{LineBuilder, Message, feature_list, fields};
 use crate::state::Departure;
 
-/// The hub's addresses at which dual-stack clients validate their second IP address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Hybrid {
-    /// The hub's IPv4 address, for clients that came over IPv6.
-    pub ipv4: Ipv4Addr,
-    /// The hub's IPv6 address, for clients that came over IPv4.
-    pub ipv6: Ipv6Addr,
-    /// The hub's port at both addresses.
-    pub port: u16,
-}
-
-impl Hybrid {
-    /// Builds the line that asks a client to validate its second address. `first` is the address that it connected
-    /// from. Clients expect the token as the third parameter.
-    #[must_use]
-    pub fn request(&self, first: IpAddr, token: &str) -> String {
-        let (family, address): (_, IpAddr) = match first {
-            IpAddr::V4(_) => ('6', self.ipv6.into()),
-            IpAddr::V6(_) => ('4', self.ipv4.into()),
-        };
-        LineBuilder::new("ITCP")
-            .named(&format!("I{family}"), address)
-            .named(&format!("P{family}"), self.port)
-            .named("TO", token)
-            .end()
-    }
+/// Builds the line that asks a client to validate its second address; `None` if the hub has no such addresses. `first` is
+/// the address that it connected from. Clients expect the token as the third parameter.
+#[must_use]
+pub fn request_second_address(settings: &AdcSettings, first: IpAddr, token: &str) -> Option<String> {
+    let hybrid = settings.hub.hybrid.as_ref()?;
+    let (family, address): (_, IpAddr) = match first {
+        IpAddr::V4(_) => ('6', hybrid.ipv6.into()),
+        IpAddr::V6(_) => ('4', hybrid.ipv4.into()),
+    };
+    let line = LineBuilder::new("ITCP")
+        .named(&format!("I{family}"), address)
+        .named(
+            &format!("P{family}"),
+            hybrid.port.unwrap_or(settings.listen.port()),
+        )
+        .named("TO", token);
+    Some(line.end())
 }
 
 /// Why the validation of a second address failed.
@@ -109,16 +102,14 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
     use super::*;
 
     #[test]
     fn a_client_is_asked_for_its_other_address() {
-        let hybrid = Hybrid {
-            ipv4: Ipv4Addr::new(192, 0, 2, 1),
-            ipv6: "2001:db8::1".parse().unwrap(),
-            port: 1511,
-        };
-        let from = |address: &str| hybrid.request(address.parse().unwrap(), "T");
+        let hub = crate::session::tests::hybrid_hub();
+        let from = |address: &str| request_second_address(&hub, address.parse().unwrap(), "T").unwrap();
         assert_eq!(from("192.0.2.7"), "ITCP I62001:db8::1 P61511 TOT\n");
         assert_eq!(from("2001:db8::7"), "ITCP I4192.0.2.1 P41511 TOT\n");
     }

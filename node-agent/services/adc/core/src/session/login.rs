@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Origin, Settings, hybrid};
+use super::{AdcSettings, Origin, hybrid};
 use crate::message::{
     Cid, Header, LineBuilder, Message, NickError, Pid, Sid, Tag, check_nick, feature_list, fields,
     is_hubs_to_say, tag, unescape, without_tags,
@@ -179,7 +179,7 @@ fn relayable(params: &str, origin: Origin, is_hybrid: bool, secret: impl Fn(&Tag
 
 impl Login {
     /// Checks the client against the hub's entry requirements. The error is the message for the client.
-    pub(super) fn within(&self, settings: &Settings) -> Result<(), String> {
+    pub(super) fn within(&self, settings: &AdcSettings) -> Result<(), String> {
         let value = |name: &str| fields(&self.inf).find_map(|field| field.strip_prefix(name));
         ["SS", "SL", "HN"]
             .into_iter()
@@ -189,7 +189,7 @@ impl Login {
 }
 
 /// Checks the fields of an `INF` update against the hub's requirements. The error is the message for the client.
-pub(super) fn update_within(changes: &str, settings: &Settings) -> Result<(), String> {
+pub(super) fn update_within(changes: &str, settings: &AdcSettings) -> Result<(), String> {
     fields(changes)
         .filter_map(|field| field.split_at_checked(2))
         .try_for_each(|(name, value)| check_requirement(name, value, settings))
@@ -197,21 +197,22 @@ pub(super) fn update_within(changes: &str, settings: &Settings) -> Result<(), St
 }
 
 /// Checks one `INF` field of a guest. The error names the requirement.
-fn check_requirement(name: &str, value: &str, settings: &Settings) -> Result<(), String> {
+fn check_requirement(name: &str, value: &str, settings: &AdcSettings) -> Result<(), String> {
     // A value that is not a 64-bit number counts as 0.
     let number = value.parse::<u64>().unwrap_or(0);
     match name {
-        "SS" if number < settings.share_bytes_min => {
-            Err(format!("Share at least {}", in_bytes(settings.share_bytes_min)))
-        }
-        "SL" if number < settings.slots_min.into() => {
-            Err(format!("Open at least {} slots", settings.slots_min))
+        "SS" if number < settings.admission.share_bytes_min.0 => Err(format!(
+            "Share at least {}",
+            in_bytes(settings.admission.share_bytes_min.0)
+        )),
+        "SL" if number < settings.admission.slots_min.into() => {
+            Err(format!("Open at least {} slots", settings.admission.slots_min))
         }
         // `HN` counts the hubs in which the client is an unregistered user. Hub list pingers see this limit as `XU`
         // (ADC-EXT, PING).
-        "HN" if number > settings.hubs_max.into() => Err(format!(
+        "HN" if number > settings.admission.hubs_max.into() => Err(format!(
             "You may be an unregistered user of at most {} hubs",
-            settings.hubs_max
+            settings.admission.hubs_max
         )),
         _ => Ok(()),
     }

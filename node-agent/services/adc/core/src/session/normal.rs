@@ -216,7 +216,7 @@ impl Session {
             .filter_map(|param| param.strip_prefix("AN"))
             .map(|word| unescape(word).chars().map(letters_in).sum::<usize>())
             .sum();
-        let least = self.settings.search_chars_min;
+        let least = self.settings.admission.search_chars_min;
         if is_hash || chars >= usize::try_from(least).unwrap_or(usize::MAX) {
             return true;
         }

@@ -83,7 +83,7 @@ impl Session {
         let quit = LineBuilder::new(&format!("IQUI {}", self.sid))
             .named("MS", text)
             .named("TL", FULL_RETRY_S);
-        self.send(match &self.settings.redirect_when_full {
+        self.send(match &self.settings.admission.redirect_when_full {
             Some(addresses) => self.redirects.name(quit, addresses, false),
             None => quit,
         });

@@ -3,43 +3,34 @@
 mod updates;
 
 use expect_test::{Expect, expect};
+use operator_api::Bytes;
+use operator_api::config::{AdcHybrid, AdcRate};
 
 use super::*;
 
 const PID: &str = "3CYKDCBHTVEPJSZPVWYRPXX6CZTIJAIYUCGDRXY";
 const CID: &str = "HOBJ25Z3YNH6PH3EC3G5MRWKNTN5DFCT4OHIVSI";
 
-fn rate(burst: u32, ms: u64) -> Rate {
-    Rate {
+fn settings() -> AdcSettings {
+    let mut settings = AdcSettings::at(([0, 0, 0, 0], 1511).into(), None);
+    (settings.hub.name, settings.hub.motd) = ("A Hub".to_owned(), "Be kind\nto all".to_owned());
+    (settings.admission.users_max, settings.admission.hubs_max) = (100, 10);
+    let rate = |burst, interval_milliseconds| AdcRate {
         burst,
-        every: Duration::from_millis(ms),
-    }
+        interval_milliseconds,
+    };
+    let rates = &mut settings.limits.flood_limits;
+    (rates.chat, rates.private, rates.search) = (rate(2, 1000), rate(2, 1000), rate(6, 2000));
+    (rates.info, rates.other) = (rate(5, 500), rate(50, 100));
+    settings
 }
 
-fn settings() -> Settings {
-    Settings {
-        name: "A Hub".to_owned(),
-        description: String::new(),
-        motd: "Be kind\nto all".to_owned(),
-        rules: String::new(),
-        self_registration: false,
-        redirect_when_full: None,
-        users_max: 100,
-        about: About::default(),
-        hybrid: None,
-        setup_max: Duration::from_secs(30),
-        share_bytes_min: 0,
-        slots_min: 0,
-        hubs_max: 10,
-        search_chars_min: 3,
-        rates: Rates {
-            chat: rate(2, 1000),
-            private: rate(2, 1000),
-            search: rate(6, 2000),
-            info: rate(5, 500),
-            other: rate(50, 100),
-        },
-    }
+/// A hub with requirements for guests.
+fn strict_hub() -> AdcSettings {
+    let mut settings = settings();
+    let admission = &mut settings.admission;
+    (admission.share_bytes_min, admission.slots_min, admission.hubs_max) = (Bytes(100), 2, 3);
+    settings
 }
 
 /// A client at 192.0.2.7 and its session.
@@ -54,7 +45,7 @@ impl Client {
         Self::with(settings(), "192.0.2.7")
     }
 
-    fn with(settings: Settings, address: &str) -> Self {
+    fn with(settings: AdcSettings, address: &str) -> Self {
         let origin = Origin {
             address: address.parse().unwrap(),
         };
@@ -342,12 +333,7 @@ fn refusals_say_when_to_come_back() {
 
 #[test]
 fn limits_keep_guests_out_and_not_operators() {
-    let strict = Settings {
-        share_bytes_min: 100,
-        slots_min: 2,
-        hubs_max: 3,
-        ..settings()
-    };
+    let strict = strict_hub();
     let refused = |fields: &str| {
         let mut client = Client::with(strict.clone(), "192.0.2.7");
         client
@@ -633,10 +619,8 @@ fn a_client_with_ipv6_is_stamped_with_it() {
 #[test]
 fn a_full_hub_sends_clients_where_they_can_go() {
     let full = |fields: &str| {
-        let settings = Settings {
-            redirect_when_full: Some("adcs://a:1,adc://b:2".to_owned()),
-            ..settings()
-        };
+        let mut settings = settings();
+        settings.admission.redirect_when_full = Some("adcs://a:1,adc://b:2".to_owned());
         let mut client = Client::with(settings, "192.0.2.7");
         client.sid().inf(fields).input(Input::Account(None));
         client.said.clear();
@@ -663,15 +647,15 @@ fn what_a_client_follows_does_not_change() {
     "#]]);
 }
 
-fn hybrid_hub() -> Settings {
-    Settings {
-        hybrid: Some(Hybrid {
-            ipv4: "192.0.2.1".parse().unwrap(),
-            ipv6: "2001:db8::1".parse().unwrap(),
-            port: 1511,
-        }),
-        ..settings()
-    }
+pub(super) fn hybrid_hub() -> AdcSettings {
+    let mut settings = settings();
+    settings.hub.hybrid = Some(AdcHybrid {
+        ipv4: "192.0.2.1".parse().unwrap(),
+        ipv6: "2001:db8::1".parse().unwrap(),
+        port: None,
+        unknown: operator_api::config::Unknown::default(),
+    });
+    settings
 }
 
 #[test]

@@ -87,12 +87,12 @@ impl Hub {
     fn request(&mut self, sid: Sid, class: Class, link: LinkId, request: Request) {
         let answer = match request {
             Request::Help => self.help(class),
-            Request::Rules if self.options.settings.rules.is_empty() => "There are no rules.".to_owned(),
-            Request::Rules => self.options.settings.rules.clone(),
-            Request::Motd if self.options.settings.motd.is_empty() => {
+            Request::Rules if self.options.settings.hub.rules.is_empty() => "There are no rules.".to_owned(),
+            Request::Rules => self.options.settings.hub.rules.clone(),
+            Request::Motd if self.options.settings.hub.motd.is_empty() => {
                 "There is no message of the day.".to_owned()
             }
-            Request::Motd => self.options.settings.motd.clone(),
+            Request::Motd => self.options.settings.hub.motd.clone(),
             Request::Topic => {
                 let topic = self.replica.local(|state| state.topic().map(ToOwned::to_owned));
                 topic.unwrap_or_else(|| "There is no topic.".to_owned())
@@ -152,7 +152,7 @@ impl Hub {
     fn help(&self, class: Class) -> String {
         let offers = Offers {
             accounts: self.vault.is_some(),
-            self_registration: self.options.settings.self_registration,
+            self_registration: self.options.settings.admission.self_registration,
         };
         bot::help_with(class, offers) + &self.bot_help()
     }
@@ -220,7 +220,7 @@ impl Hub {
 
     /// Encrypts the password that a user chose for its own nick, if the user may register it.
     fn register(&self, sid: Sid, class: Class, password: &str) -> Result<SealedPassword, String> {
-        if class == Class::Guest && !self.options.settings.self_registration {
+        if class == Class::Guest && !self.options.settings.admission.self_registration {
             return Err("Ask an owner of this hub to register you.".to_owned());
         }
         let nick = self.replica.local(|state| {

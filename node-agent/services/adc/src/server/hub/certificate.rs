@@ -33,11 +33,7 @@ impl OwnTls {
 impl Hub {
     /// The certificate for new connections.
     pub(super) fn tls(&self) -> Option<Tls> {
-        self.options
-            .live
-            .tls
-            .clone()
-            .or_else(|| self.certificate.tls.clone())
+        self.options.tls.clone().or_else(|| self.certificate.tls.clone())
     }
 
     /// Adopts a certificate that the directory has gained.
@@ -51,7 +47,7 @@ impl Hub {
         });
         let Some(stored) = changed else { return };
         let tls = stored.iter().find_map(|own| Tls::open(own, vault));
-        if let Some(tls) = tls.as_ref().filter(|_| self.options.live.tls.is_none()) {
+        if let Some(tls) = tls.as_ref().filter(|_| self.options.tls.is_none()) {
             info!(keyprint = tls.keyprint(), "serving the hub's own TLS certificate");
         }
         (self.certificate.seen, self.certificate.tls) = (stored, tls.clone());
@@ -61,7 +57,7 @@ impl Hub {
 
     /// On the leader: makes a certificate if this member has none to serve.
     pub(super) fn make_certificate(&self) {
-        let is_needed = self.options.live.tls.is_none() && self.certificate.tls.is_none();
+        let is_needed = self.options.tls.is_none() && self.certificate.tls.is_none();
         let Some(vault) = self
             .vault
             .as_ref()

@@ -113,7 +113,7 @@ impl Hub {
         if let Some(prompt) = self.logins.throttle.ends(link) {
             self.logins.rights.knows(link, prompt.password);
         }
-        if let (Some(features), true) = (login.second, self.options.settings.hybrid.is_some()) {
+        if let (Some(features), true) = (login.second, self.options.settings.hub.hybrid.is_some()) {
             self.logins
                 .second_addresses
                 .announced(link, login.address, features);

@@ -1,4 +1,4 @@
-//! Validates the second IP address of this member's users (HBRI: see [`adc_core::session::Hybrid`]). The extra connection
+//! Validates the second IP address of this member's users (HBRI: see [`adc_core::session::request_second_address`]). The extra connection
 //! may arrive at any member, which then asks the user's member.
 
 use std::collections::BTreeMap;

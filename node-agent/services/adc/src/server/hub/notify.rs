@@ -56,7 +56,10 @@ impl Hub {
 
     /// Reads the next effects; `None` if some of them are no longer retained.
     fn read(&self) -> Option<Read> {
-        let (me, kept) = (self.me, self.options.history_on_join);
+        let (me, kept) = (
+            self.me,
+            usize::from(self.options.settings.hub.history_lines_on_join),
+        );
         self.replica.local(|state| {
             let left = state.next_effect().checked_sub(self.broadcast.cursor)?;
             let effects: Vec<Effect> = state
@@ -248,11 +251,12 @@ impl Hub {
             .iter()
             .filter(|said| said.number < self.broadcast.cursor);
         welcome.extend(before.map(render::history_line));
-        if let (Some(hybrid), Some((first, token))) = (
-            self.options.settings.hybrid,
-            self.logins.second_addresses.request(sid, link),
-        ) {
-            welcome.push_str(&hybrid.request(first, &token));
+        if let Some((first, token)) = self.logins.second_addresses.request(sid, link) {
+            welcome.extend(adc_core::session::request_second_address(
+                &self.options.settings,
+                first,
+                &token,
+            ));
         }
         let inf = self.roster.get(sid).map(|entry| entry.inf.clone());
         let inf = inf.unwrap_or_default();

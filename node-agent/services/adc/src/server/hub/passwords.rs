@@ -106,7 +106,7 @@ impl Hub {
     /// Whether a guest's nick could be confused with the hub's name, a registered nick or a bot.
     fn is_lookalike(&self, nick: &str) -> bool {
         let look = look_of(nick, self.options.limits.exact_nicks);
-        let is_hubs = look_of(nick, false) == look_of(&self.options.settings.name, false);
+        let is_hubs = look_of(nick, false) == look_of(&self.options.settings.hub.name, false);
         look.is_empty()
             || is_hubs
             || self

@@ -122,8 +122,9 @@ impl Hub {
         if !self.options.policy.needs_tls(class.unwrap_or_default()) {
             return false;
         }
-        let public = self.options.settings.about.address.split_once("://");
+        let public = self.options.settings.hub.public_address.as_ref();
         let host = public
+            .and_then(|address| address.split_once("://"))
             .and_then(|(_, rest)| rest.split(['/', '?']).next())
             .map(str::to_owned);
         let local = plain

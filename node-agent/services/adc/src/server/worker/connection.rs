@@ -5,6 +5,7 @@ mod writing;
 use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, TcpStream};
+use std::sync::Arc;
 use std::time::Duration;
 
 use adc_core::message::{
@@ -14,6 +15,7 @@ use adc_core::peer::Proof;
 use adc_core::session::{Input, Origin, Output, Reach, Session, selects_among};
 use adc_core::state::{Event, LinkId};
 use bytes::Bytes;
+use operator_api::config::AdcSettings;
 use tokio::time::Instant;
 
 use super::Admitted;
@@ -22,7 +24,7 @@ use super::wire::Wire;
 use crate::server::Tls;
 use crate::server::accept::{Accepted, Open};
 use crate::server::events::{Plain, ToHub};
-use crate::server::settings::{Rules, WorkerShared};
+use crate::server::settings::WorkerShared;
 
 /// How long a closing connection is still read from. Closing a socket with unread bytes sends a TCP reset, which would
 /// discard the last lines in flight.
@@ -49,7 +51,7 @@ pub(super) struct Connection {
     is_marked: bool,
     /// Whether the connection is queued for the next broadcast.
     is_in_broadcast: bool,
-    rules: Rules,
+    settings: Arc<AdcSettings>,
     started: Instant,
     session: Session,
     lines: LineReader,
@@ -84,16 +86,17 @@ pub(super) struct Connection {
 impl Connection {
     /// Adopts changed options. The limit on a line's length stays as it was.
     pub(super) fn reconfigure(&mut self, common: &WorkerShared) {
-        self.rules = common.rules;
-        self.session.reconfigure(common.settings.clone());
+        self.settings = common.live.settings.clone();
+        self.session.reconfigure(common.live.settings.clone());
     }
 
     pub(super) fn open(accepted: Accepted, common: &WorkerShared, sockets: &Sockets) -> io::Result<Self> {
         let (link, address) = (accepted.link, accepted.address);
-        net::front::prepare_connection(&accepted.stream, common.rules.keep_alive)?;
+        let limits = &common.live.settings.limits;
+        net::front::prepare_connection(&accepted.stream, limits.keep_alive())?;
         sockets.add(link, &accepted.stream)?;
         let now = Instant::now();
-        let mut session = Session::new(common.settings.clone(), Origin { address });
+        let mut session = Session::new(common.live.settings.clone(), Origin { address });
         session.set_nat(common.nat.clone());
         Ok(Self {
             link,
@@ -103,10 +106,10 @@ impl Connection {
             may_read: true,
             is_marked: false,
             is_in_broadcast: false,
-            rules: common.rules,
+            settings: common.live.settings.clone(),
             started: now,
             session,
-            lines: LineReader::new(common.rules.line_bytes_max),
+            lines: LineReader::new(limits.line_bytes_max.in_memory()),
             alias: None,
             features: Vec::new(),
             wire: Wire::new(common.tls.as_ref().map(Tls::config)),
@@ -220,7 +223,7 @@ impl Connection {
         let may_write = news.is_writable && self.blocked.take().is_some();
         if may_write {
             // This fails if the client has disconnected, which the next read will detect.
-            socket::set_user_timeout(&self.stream, self.rules.keep_alive).ok();
+            socket::set_user_timeout(&self.stream, self.settings.limits.keep_alive()).ok();
         }
         may_write
     }
@@ -439,7 +442,7 @@ impl Connection {
         }
         let is_stuck = self
             .blocked
-            .is_some_and(|since| now - since > self.rules.slow_reader_max);
+            .is_some_and(|since| now - since > self.settings.limits.slow_reader_max());
         if is_stuck {
             self.give_up(to_hub);
             return true;
@@ -451,7 +454,7 @@ impl Connection {
             }
             return false;
         }
-        if self.queue.is_empty() && now - self.written >= self.rules.keep_alive {
+        if self.queue.is_empty() && now - self.written >= self.settings.limits.keep_alive() {
             self.sends(Bytes::from_static(b"\n"));
             return true;
         }

@@ -75,7 +75,7 @@ async fn describe(service: &EtcdService, member: Peer) -> Member {
         .address
         .rsplit_once(':')
         .map_or(&*member.address, |(host, _)| host);
-    let client_url = match &service.handles.limits.etcd().client_url {
+    let client_url = match &service.handles.limits.settings().limits.advertised_client_url {
         Some(template) => template
             .replace("{name}", &member.name)
             .replace("{host}", host)

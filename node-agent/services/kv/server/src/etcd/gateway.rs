@@ -36,7 +36,7 @@ pub fn serve_json<'a>(
     request: Request<Incoming>,
 ) -> BoxFuture<'a, HttpResponse> {
     Box::pin(async move {
-        let origin = Origin::of(&request, &handles.limits.etcd().cors_origins);
+        let origin = Origin::of(&request, &handles.limits.settings().limits.cors_origins);
         let mut response = match &origin {
             Origin::Allowed(_) if request.method() == hyper::Method::OPTIONS => {
                 complete(StatusCode::OK, JSON, "")

@@ -103,7 +103,10 @@ impl Kv for EtcdService {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        let txn = requests::txn(request.get_ref(), self.handles.limits.etcd().transaction_ops_max)?;
+        let txn = requests::txn(
+            request.get_ref(),
+            self.handles.limits.settings().limits.transaction_ops_max as usize,
+        )?;
         let is_serializable = requests::is_serializable(request.get_ref());
         let caller = self.begin_read(request.metadata(), is_serializable).await?;
         let (done, revision, reserved) = if is_serializable || txn.only_reads() {

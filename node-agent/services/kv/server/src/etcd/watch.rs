@@ -76,7 +76,14 @@ impl Watch for EtcdService {
             grant: caller.grant.clone(),
             watches,
             next_id: 0,
-            progress_interval: self.handles.limits.etcd().progress_interval,
+            progress_interval: Duration::from_secs(
+                self.handles
+                    .limits
+                    .settings()
+                    .limits
+                    .progress_notify_seconds
+                    .into(),
+            ),
             wants_progress: false,
             progress_at: None,
             responses: responses.clone(),

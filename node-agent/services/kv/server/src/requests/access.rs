@@ -14,7 +14,7 @@ mod users;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub use authenticator::{AccessFiles, Authenticator, ETCD_TOKEN, TokenUse, ended_by, load_tokens};
+pub use authenticator::{Authenticator, ETCD_TOKEN, TokenUse, ended_by, load_tokens};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use kv_api::{ApiResponse, Operation, Refusal, Row, Value};

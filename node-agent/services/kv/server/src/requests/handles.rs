@@ -8,7 +8,7 @@ use replication::{Replica, ServeError};
 use tokio_util::task::TaskTracker;
 
 use crate::requests::Upstream;
-use crate::requests::access::{AccessFiles, Authenticator};
+use crate::requests::access::Authenticator;
 use crate::requests::budget::Budget;
 use crate::requests::bus::Bus;
 use crate::requests::cluster::{Cluster, PeerServer};
@@ -42,10 +42,6 @@ pub struct RequestSettings {
     pub retention: Option<Retention>,
     /// File in which offline writes are queued.
     pub outbox_file: PathBuf,
-    /// Files with the TLS certificate. The tokens are those of `live`.
-    pub access: AccessFiles,
-    /// Port on which this member serves clients, whether or not it is the leader.
-    pub client_port: u16,
     /// The registered metrics.
     pub metrics: Metrics,
     /// Filled by [`start`], for the status page and the metrics.
@@ -122,13 +118,7 @@ pub fn start(
     let is_edge_cache = upstream.is_some();
     let limits = RequestLimits::new(&settings.live, is_edge_cache, &settings.metrics);
     let responses = &limits.responses;
-    let authenticator = Authenticator::open(
-        replica.clone(),
-        &settings.access,
-        &settings.live,
-        upstream.clone(),
-        tasks,
-    )?;
+    let authenticator = Authenticator::open(replica.clone(), &settings.live, upstream.clone(), tasks)?;
 
     let parts = SharedParts::start(
         &settings,
@@ -204,7 +194,7 @@ pub fn start(
         cluster: Cluster::new(
             replica.clone(),
             authenticator.clone(),
-            settings.client_port,
+            settings.live.settings.member_listen.port(),
             upstream,
         ),
         writes,

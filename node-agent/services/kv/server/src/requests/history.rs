@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_core::{Change, KvState};
+use operator_api::config::KV_STORAGE_BYTES_MAX;
 use replication::{Leadership, Replica};
 use tokio::time::{Instant, sleep_until};
 
@@ -20,7 +21,7 @@ const QUOTA_PART: u64 = 4;
 /// Minimum size limit of the history, for stores with a small quota.
 const BYTES_MIN: u64 = 1 << 20;
 /// How long a revision stays readable if no client compacts it.
-pub(crate) const KEPT_FOR: Duration = Duration::from_secs(3600);
+const KEPT_FOR: Duration = Duration::from_secs(3600);
 /// How many times per retention period a member samples its revision, to estimate the age of revisions.
 const SAMPLES: u32 = 60;
 
@@ -77,10 +78,19 @@ impl MvccHistory {
     }
 
     fn retention(&self) -> Retention {
-        let (etcd, default) = (self.limits.etcd(), Retention::of_quota(self.limits.quota_bytes()));
+        let (settings, default) = (
+            self.limits.settings(),
+            Retention::of_quota(self.limits.quota_bytes()),
+        );
         self.retention.unwrap_or(Retention {
-            bytes_max: etcd.history_bytes_max.unwrap_or(default.bytes_max),
-            kept_for: etcd.history_kept_for.unwrap_or(default.kept_for),
+            bytes_max: match settings.limits.history_bytes_max.min(KV_STORAGE_BYTES_MAX).0 {
+                0 => default.bytes_max,
+                bytes => bytes,
+            },
+            kept_for: match settings.limits.history_seconds {
+                0 => default.kept_for,
+                seconds => Duration::from_secs(seconds.into()),
+            },
         })
     }
 
@@ -181,7 +191,7 @@ impl MvccHistory {
                     .await
                     .ok();
             }
-            let expires = self.limits.etcd().history_kept_for.is_some();
+            let expires = self.limits.settings().limits.history_seconds > 0;
             if leads {
                 self.record_deletions().await;
             }

@@ -1,76 +1,32 @@
 //! The options of the request layer that may change while the member runs.
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::Reloadable;
 use kv_core::Policy;
+use operator_api::config::{KvConflictPolicy, KvSettings};
 use tokio::sync::watch;
 
 use crate::requests::access::Tokens;
 use crate::requests::budget::Budget;
 use crate::requests::metrics::Metrics;
 
-/// The options that take effect without a restart.
+/// The options in force, and what is derived or loaded from them. A change closes no connection.
 #[derive(Debug, Clone)]
 pub struct LiveSettings {
-    /// Maximum size of a value, in bytes.
-    pub value_bytes_max: usize,
-    /// Storage quota, in bytes.
+    /// The options as they are declared. Of addresses and TLS files, only the values at the start count.
+    pub settings: Arc<KvSettings>,
+    /// The storage quota that applies to this process, in bytes.
     pub quota_bytes: u64,
-    /// Maximum number of client connections.
-    pub connections_max: usize,
-    /// How long past its timeout a client waits for an undecided write before the response is `unknown`.
-    pub doubt: Duration,
-    /// Conflict policies for offline writes, by key prefix. The longest matching prefix applies.
-    pub policies: Vec<(String, Policy)>,
     /// The clients' tokens. Without them, every client has all rights.
     pub tokens: Option<Reloadable<Tokens>>,
-    /// The options of etcd's API.
-    pub etcd: Arc<EtcdSettings>,
 }
 
-/// The options for which etcd has flags.
-#[derive(Debug, Clone)]
-pub struct EtcdSettings {
-    /// How long a revision stays readable after the next one was written; `None` until a client compacts it.
-    pub history_kept_for: Option<Duration>,
-    /// Maximum size of the old revisions, in bytes; `None` derives it from the quota.
-    pub history_bytes_max: Option<u64>,
-    /// Maximum number of comparisons, and of operations per branch, in one transaction.
-    pub transaction_ops_max: usize,
-    /// Interval of progress notifications on an idle watch that requested them.
-    pub progress_interval: Duration,
-    /// The template of each member's client URL, with `{name}`, `{host}` and `{port}`.
-    pub client_url: Option<String>,
-    /// The origins that browsers may call the JSON gateway from; `*` stands for all.
-    pub cors_origins: Vec<String>,
-    /// How long a user's token is valid after the login; `None` until the password changes.
-    pub user_token_ttl: Option<Duration>,
-    /// If there are any, a client's certificate must be valid for one of these host names or IP addresses.
-    pub allowed_client_hostnames: Vec<String>,
-    /// The revocation lists of the client CAs. Only the value at the start counts.
-    pub client_crl_file: Option<PathBuf>,
-    /// The plain HTTP port for metrics and probes. Only the value at the start counts.
-    pub metrics_listen: Option<SocketAddr>,
-}
-
-impl Default for EtcdSettings {
-    fn default() -> Self {
-        Self {
-            history_kept_for: Some(crate::requests::history::KEPT_FOR),
-            history_bytes_max: None,
-            transaction_ops_max: 128,
-            progress_interval: Duration::from_secs(1),
-            client_url: None,
-            cors_origins: Vec::new(),
-            user_token_ttl: None,
-            allowed_client_hostnames: Vec::new(),
-            client_crl_file: None,
-            metrics_listen: None,
-        }
+impl LiveSettings {
+    /// Maximum number of client connections.
+    pub(crate) fn connections_max(&self) -> usize {
+        self.settings.limits.connections_max as usize
     }
 }
 
@@ -102,7 +58,7 @@ impl RequestLimits {
     /// Maximum size of a value, in bytes.
     #[must_use]
     pub fn value_bytes_max(&self) -> usize {
-        self.live.borrow().value_bytes_max
+        self.live.borrow().settings.limits.value_bytes_max.in_memory()
     }
 
     /// Storage quota, in bytes.
@@ -114,13 +70,13 @@ impl RequestLimits {
     /// How long past its timeout a client waits for an undecided write before the response is `unknown`.
     #[must_use]
     pub fn doubt(&self) -> Duration {
-        self.live.borrow().doubt
+        Duration::from_secs(self.live.borrow().settings.limits.unknown_after_seconds.into())
     }
 
-    /// The options of etcd's API.
+    /// The options as they are declared.
     #[must_use]
-    pub fn etcd(&self) -> Arc<EtcdSettings> {
-        self.live.borrow().etcd.clone()
+    pub fn settings(&self) -> Arc<KvSettings> {
+        self.live.borrow().settings.clone()
     }
 
     /// Signals each change of the options.
@@ -131,11 +87,15 @@ impl RequestLimits {
     /// The conflict policy of the longest prefix that matches `key`.
     pub(crate) fn policy_of(&self, key: &str) -> Policy {
         let live = self.live.borrow();
-        let fitting = live
-            .policies
-            .iter()
-            .filter(|(prefix, _)| key.starts_with(prefix.as_str()));
-        let longest = fitting.max_by_key(|(prefix, _)| prefix.len());
-        longest.map(|(_, policy)| *policy).unwrap_or_default()
+        let rules = live.settings.conflicts.iter();
+        let longest = rules
+            .filter(|rule| key.starts_with(&rule.prefix))
+            .max_by_key(|rule| rule.prefix.len());
+        match longest.map(|rule| rule.policy).unwrap_or_default() {
+            KvConflictPolicy::Arrival => Policy::Arrival,
+            KvConflictPolicy::Base => Policy::Base,
+            KvConflictPolicy::Latest => Policy::Latest,
+            KvConflictPolicy::KeepQuorum => Policy::KeepQuorum,
+        }
     }
 }

@@ -86,7 +86,7 @@ impl ClientConnection {
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
         }
         if request.headers().contains_key(ORIGIN)
-            && crate::etcd::has_foreign_origin(&request, &self.handles.limits.etcd().cors_origins)
+            && crate::etcd::has_foreign_origin(&request, &self.handles.limits.settings().limits.cors_origins)
         {
             return Err(Refusal::new(
                 StatusCode::FORBIDDEN,
@@ -111,8 +111,8 @@ impl ClientConnection {
 
     /// Checks the client's certificate against `allowedClientHostnames`.
     fn check_hostname(&self) -> Result<(), String> {
-        let settings = self.handles.limits.etcd();
-        let allowed = &settings.allowed_client_hostnames;
+        let settings = self.handles.limits.settings();
+        let allowed = &settings.limits.allowed_client_hostnames;
         if allowed.is_empty()
             || self
                 .certificate

@@ -24,7 +24,7 @@ use tonic::body::Body;
 use super::layers::Layers;
 use crate::native::{DEFAULT_TIMEOUT, NativeResponse};
 use crate::requests::RequestSettings;
-use crate::requests::access::{AccessFiles, Grant};
+use crate::requests::access::Grant;
 use crate::requests::deadline::Deadline;
 use crate::requests::events::StreamEvent;
 pub use crate::requests::history::Retention;
@@ -103,20 +103,18 @@ impl Front {
         retention: Option<Retention>,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
+        let unbound = ([0, 0, 0, 0], 0).into();
+        let mut declared = operator_api::config::KvSettings::at(unbound, unbound);
+        declared.limits.value_bytes_max = operator_api::Bytes::mebi(1);
+        declared.limits.unknown_after_seconds = DOUBT.as_secs().try_into().unwrap_or(u32::MAX);
         let settings = RequestSettings {
             live: crate::requests::LiveSettings {
-                value_bytes_max: 1 << 20,
+                settings: Arc::new(declared),
                 quota_bytes: u64::MAX,
-                connections_max: usize::MAX,
-                doubt: DOUBT,
-                policies: Vec::new(),
                 tokens: None,
-                etcd: Arc::default(),
             },
             retention: retention.map(with_planted_bugs),
             outbox_file,
-            access: AccessFiles::default(),
-            client_port: 0,
             metrics: Metrics::register(&prometheus::Registry::new(), StatusHandle::default())
                 .map_err(|error| ServeError(error.to_string()))?,
             status: StatusHandle::default(),

@@ -615,7 +615,7 @@ async fn a_request_that_crosses_the_end_of_its_member_is_answered() {
 async fn new_leader_starts_the_record_of_deletions_without_a_client() {
     let group = Group::of_three().await;
     for number in 0..3 {
-        let is_started = async || group.local(number, kv::state::KvState::is_upgraded);
+        let is_started = async || group.local(number, kv_core::KvState::is_upgraded);
         eventually("the record has started", is_started).await;
     }
 }

@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use kv_core::{KvState, Policy};
+use kv_core::KvState;
 use kv_server::server::StatusHandle;
-use kv_server::{Kv, KvCacheLink, KvCacheOptions, Metrics, Options};
+use kv_server::{KvCacheLink, KvCacheOptions, Metrics, Options};
+use operator_api::config::{KvConflictPolicy, KvConflicts, KvSettings, ServerTls};
 use prometheus::{Registry, TextEncoder};
 use replication::{
-    Durability, Leadership, MembershipError, Node, NodeOptions, Replica, Seeds, ServeError, Service as _,
-    Shutdown, Timing,
+    Durability, Leadership, MembershipError, Node, NodeOptions, Replica, Seeds, ServeError, Shutdown, Timing,
 };
 use serde_json::Value;
 use tempfile::TempDir;
@@ -264,13 +264,8 @@ impl Group {
                 None => Some(self.leaders.try_clone().unwrap()),
                 Some(_) => Some(TcpListener::bind("127.0.0.1:0").unwrap()),
             },
-            member_listen: own,
-            live: tokio::sync::watch::channel(self.live_settings()).1,
+            live: tokio::sync::watch::channel(self.live_settings(own)).1,
             outbox_file: data_dir.join("outbox"),
-            access: kv_server::AccessFiles {
-                tls: self.access.tls.clone(),
-                client_ca: self.access.client_ca.clone(),
-            },
             metrics: Metrics::register(&registry, shown.clone()).unwrap(),
             shown: shown.clone(),
             cache: cache.clone(),
@@ -282,7 +277,7 @@ impl Group {
         let service = std::thread::spawn(move || {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = runtime.enable_all().build().unwrap();
-            runtime.block_on(Kv::serve(options, served, stop))
+            runtime.block_on(kv_server::serve(options, served, stop))
         });
         let member = Member {
             registry,
@@ -597,16 +592,22 @@ pub(crate) struct AccessFiles {
 }
 
 impl Group {
-    fn live_settings(&self) -> kv_server::server::LiveSettings {
+    fn live_settings(&self, own: SocketAddr) -> kv_server::server::LiveSettings {
+        let mut settings = KvSettings::at(self.leaders.local_addr().unwrap(), own);
+        settings.limits.value_bytes_max = operator_api::Bytes(VALUE_BYTES_MAX as u64);
+        settings.limits.connections_max = 64;
+        settings.conflicts = vec![KvConflicts {
+            prefix: "kept/".to_owned(),
+            policy: KvConflictPolicy::KeepQuorum,
+        }];
+        let tls = self.access.tls.clone();
+        settings.tls = tls.map(|(cert_file, key_file)| ServerTls { cert_file, key_file });
+        settings.client_ca_file.clone_from(&self.access.client_ca);
         let tokens = self.access.tokens.as_deref();
         kv_server::server::LiveSettings {
-            value_bytes_max: VALUE_BYTES_MAX,
+            settings: settings.into(),
             quota_bytes: self.quota_bytes,
-            connections_max: 64,
-            doubt: Duration::from_secs(30),
-            policies: vec![("kept/".to_owned(), Policy::KeepQuorum)],
             tokens: tokens.map(|file| kv_server::server::load_tokens(file.into()).unwrap()),
-            etcd: std::sync::Arc::default(),
         }
     }
 }

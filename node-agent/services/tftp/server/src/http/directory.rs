@@ -26,7 +26,8 @@ impl HttpServer {
         path: Option<&FilePath>,
     ) -> Option<(HttpResponse, Option<BodySource>)> {
         let settings = self.controls.settings();
-        if !settings.lists_directories {
+        let http = settings.declared.http.as_ref();
+        if !http.is_some_and(|http| http.limits.list_directories) {
             return None;
         }
         let is_root = request.name.trim_matches('/').is_empty();

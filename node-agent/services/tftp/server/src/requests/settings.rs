@@ -1,8 +1,10 @@
 //! The server's options that may change while it runs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::Reloadable;
+use operator_api::config::TftpSettings;
 use replication::{Health, Replica};
 use tftp_core::state::TftpState;
 use tftp_core::transfer::Limits;
@@ -13,29 +15,32 @@ use crate::files::Files;
 use crate::rules::naming::Naming;
 use crate::rules::uploads::Uploads;
 
-/// The limits and rules that take effect without a restart. All limits must be positive.
+/// The options in force, and the rules that are compiled from them.
 #[derive(Debug)]
 pub struct LiveSettings {
-    /// Maximum number of running downloads in the group.
-    pub sessions_max: u32,
-    /// Maximum number of running downloads per client IP address.
-    pub sessions_per_client_max: u32,
-    /// When to give up on an unresponsive client.
-    pub limits: Limits,
-    /// The largest `blksize` that is granted.
-    pub block_size_max: u16,
-    /// Whether to grant block sizes above the path MTU, which cause IP fragmentation.
-    pub fragments: bool,
-    /// The largest `windowsize` that is granted.
-    pub window_size_max: u16,
+    /// The options as they are declared.
+    pub declared: TftpSettings,
     /// The rules that map requested names to files.
     pub naming: Arc<Naming>,
     /// Which files clients may upload.
     pub uploads: Uploads,
-    /// Whether the HTTP port serves directory listings.
-    pub lists_directories: bool,
+}
+
+impl LiveSettings {
+    /// When a transfer gives up on an unresponsive client.
+    pub(crate) fn patience(&self) -> Limits {
+        let limits = &self.declared.limits;
+        Limits {
+            retransmissions_max: limits.retransmissions_max,
+            idle_max: Duration::from_secs(limits.idle_seconds_max.into()),
+        }
+    }
+
     /// Maximum number of concurrent HTTP connections.
-    pub http_connections_max: usize,
+    pub(crate) fn http_connections_max(&self) -> usize {
+        let http = self.declared.http.as_ref();
+        http.map_or(0, |http| http.limits.connections_max as usize)
+    }
 }
 
 /// How the agent steers a running server.

@@ -15,7 +15,7 @@ const IPV6_HEADERS: u32 = 40 + 8 + 4;
 /// The largest block that reaches `client` unfragmented, according to the kernel's path MTU. Unlimited if the options
 /// allow fragments. Firmware often reassembles fragments incorrectly, and one lost fragment costs a whole block.
 pub(super) fn unfragmented_block_max(options: &LiveSettings, client: SocketAddr) -> u16 {
-    if options.fragments {
+    if options.declared.limits.fragments {
         return u16::MAX;
     }
     let client = SocketAddr::new(client.ip().to_canonical(), client.port());

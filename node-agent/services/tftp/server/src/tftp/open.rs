@@ -177,8 +177,8 @@ pub(crate) async fn open(
             }
             Err(refusal) => return Opened::Refused(refusal),
         };
-        let (session, sessions_max) = (fixed.clone(), context.settings().sessions_max);
-        let sessions_per_client_max = context.settings().sessions_per_client_max;
+        let (session, sessions_max) = (fixed.clone(), context.settings().declared.limits.sessions_max);
+        let sessions_per_client_max = context.settings().declared.limits.sessions_per_client_max;
         let command = match &rendered {
             None => Command::Open {
                 session,
@@ -241,10 +241,14 @@ fn negotiate(
 
 /// The largest block, in bytes, and the largest window, in blocks, for a transfer in either direction.
 pub(crate) fn sizes_max(options: &LiveSettings, key: SessionKey, terms: &RuleSettings) -> (u16, u16) {
-    let block_size_max = terms.block_size_max.unwrap_or(options.block_size_max);
+    let block_size_max = terms
+        .block_size_max
+        .unwrap_or(options.declared.limits.block_size_max);
     (
         unfragmented_block_max(options, key.peer()).min(block_size_max),
-        terms.window_size_max.unwrap_or(options.window_size_max),
+        terms
+            .window_size_max
+            .unwrap_or(options.declared.limits.window_size_max),
     )
 }
 

@@ -133,8 +133,8 @@ impl ReadOnlyServer {
             .keys()
             .filter(|peer| peer.ip() == key.client())
             .count();
-        if self.running.len() >= DOWNLOADS_MAX.min(settings.sessions_max as usize)
-            || of_client >= settings.sessions_per_client_max as usize
+        if self.running.len() >= DOWNLOADS_MAX.min(settings.declared.limits.sessions_max as usize)
+            || of_client >= settings.declared.limits.sessions_per_client_max as usize
         {
             let message = "too many transfers on this server: try again later";
             return Err(Refusal::new(ErrorCode::NotDefined, message, "busy"));

@@ -4,12 +4,7 @@ use super::*;
 
 #[test]
 fn requirements_hold_for_guests_after_the_login() {
-    let strict = Settings {
-        share_bytes_min: 100,
-        slots_min: 2,
-        hubs_max: 3,
-        ..settings()
-    };
+    let strict = strict_hub();
     let stays = |class, changes: &str| {
         let mut client = Client::with(strict.clone(), "192.0.2.7");
         client.sid().inf("NIme SS100 SL2").input(Input::Account(None));

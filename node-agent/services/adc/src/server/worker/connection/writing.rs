@@ -42,7 +42,7 @@ impl Connection {
                     self.blocked = Some(Instant::now());
                     // The send buffer is full because the client is not reading. The client may still be alive, so
                     // switch to the timeout for slow readers.
-                    socket::set_user_timeout(&self.stream, self.rules.slow_reader_max).ok();
+                    socket::set_user_timeout(&self.stream, self.settings.limits.slow_reader_max()).ok();
                     return true;
                 }
                 Err(_) => return false,

@@ -2,7 +2,6 @@
 //! Files are reloaded when they change. If a changed file is invalid, the previous contents stay in effect.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
@@ -39,15 +38,6 @@ const USERS_CHECK_EVERY: Duration = Duration::from_millis(50);
 /// The gRPC metadata key in which etcd's clients send the token that `Authenticate` returned.
 pub const ETCD_TOKEN: &str = "token";
 
-/// Paths of the files for TLS.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct AccessFiles {
-    /// The certificate chain and its private key, in PEM. Without them, clients use plain TCP.
-    pub tls: Option<(PathBuf, PathBuf)>,
-    /// With `tls`: the CA certificates for mTLS, in PEM. Without them, clients need no certificate.
-    pub client_ca: Option<PathBuf>,
-}
-
 /// What a client presents its token for. An expired token starts nothing, and its expiry ends nothing that has started:
 /// no call, no stream and no lease. Many of etcd's clients cannot resume those after a new login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,18 +69,20 @@ pub struct Authenticator {
 }
 
 impl Authenticator {
-    /// Loads the certificate in `files`, and starts the tasks that reload it and the tokens in `live`.
+    /// Loads the certificate, and starts the tasks that reload it and the tokens.
     pub(crate) fn open(
         replica: Replica<KvState>,
-        files: &AccessFiles,
         live: &LiveSettings,
         upstream: Option<Arc<dyn Upstream>>,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
-        let (client_ca, crl) = (files.client_ca.as_deref(), live.etcd.client_crl_file.as_deref());
-        let certificate = files.tls.as_ref().map(|(cert, key)| match client_ca.zip(crl) {
-            Some(clients) => Certificate::open_with_revocations(clients, cert, key, &PROTOCOLS),
-            None => Certificate::open_for(client_ca, cert, key, &PROTOCOLS),
+        let files = &live.settings;
+        let (client_ca, crl) = (files.client_ca_file.as_deref(), files.client_crl_file.as_deref());
+        let certificate = files.tls.as_ref().map(|tls| match client_ca.zip(crl) {
+            Some(clients) => {
+                Certificate::open_with_revocations(clients, &tls.cert_file, &tls.key_file, &PROTOCOLS)
+            }
+            None => Certificate::open_for(client_ca, &tls.cert_file, &tls.key_file, &PROTOCOLS),
         });
         let certificate = certificate.transpose().map_err(ServeError)?;
         let changed = upstream
@@ -102,7 +94,7 @@ impl Authenticator {
         let authenticator = Self {
             replica,
             upstream,
-            proof: files.client_ca.as_ref().map(|_| random_proof()).transpose()?,
+            proof: client_ca.map(|_| random_proof()).transpose()?,
             tokens: watch::Sender::new(None),
             file_alarm: watch::Sender::new(None),
             certificate,
@@ -129,7 +121,9 @@ impl Authenticator {
 
     pub(crate) fn replace_tokens(&self, live: &LiveSettings) {
         self.tokens.send_replace(live.tokens.clone());
-        self.token_ttl.send_replace(live.etcd.user_token_ttl);
+        let seconds = live.settings.limits.user_token_seconds;
+        self.token_ttl
+            .send_replace(seconds.map(|seconds| Duration::from_secs(seconds.get().into())));
         self.generation.fetch_add(1, Ordering::SeqCst);
         self.changed.send_replace(());
     }

@@ -142,7 +142,7 @@ impl Leader {
         let settings = self.context.settings();
         let reaches = |count: usize, limit: u32| count as u64 >= u64::from(limit);
         let others = self.sessions.len() + self.opening.len() - usize::from(self.sessions.contains_key(&key));
-        if reaches(others, settings.sessions_max) {
+        if reaches(others, settings.declared.limits.sessions_max) {
             return Some(Opened::full(false));
         }
         let (first, is_own) = (SessionKey::first_of(key.client()), |other: &&SessionKey| {
@@ -160,7 +160,7 @@ impl Leader {
             .take_while(is_own);
         let (own, limit) = (
             running.chain(opening).filter(|other| **other != key),
-            settings.sessions_per_client_max,
+            settings.declared.limits.sessions_per_client_max,
         );
         (reaches(others, limit) && reaches(own.count(), limit)).then(|| Opened::full(true))
     }
@@ -180,7 +180,7 @@ impl Leader {
         } else {
             self.sessions.iter().map(silence).collect()
         };
-        let idle_min = self.context.settings().limits.idle_max / EVICTION_IDLE_DIVISOR;
+        let idle_min = self.context.settings().patience().idle_max / EVICTION_IDLE_DIVISOR;
         let evicted = longest_idle(idle, idle_min);
         if evicted.is_empty() && !of_client {
             self.evict_at = now + EVICTION_PAUSE;
@@ -216,7 +216,7 @@ impl Leader {
                 metrics
                     .request_log()
                     .download_started(id.0, &request.path, &fixed);
-                let mut session = Session::open(id, fixed, self.context.settings().limits, now);
+                let mut session = Session::open(id, fixed, self.context.settings().patience(), now);
                 session.inline = inline;
                 self.admit(key, session);
             }

@@ -58,7 +58,7 @@ impl Leader {
                 None => turn,
             };
             turn += CLIENT_GAP;
-            let mut session = Session::resume(&record, known, until, self.context.settings().limits, now);
+            let mut session = Session::resume(&record, known, until, self.context.settings().patience(), now);
             session.inline = inline;
             self.context.options.metrics.resumed();
             self.enter(record.fixed.key, session);
@@ -80,7 +80,7 @@ impl Leader {
         let silent_for = match told {
             Some(published) => Instant::now().saturating_duration_since(published.since),
             None => {
-                let idle_max = self.context.settings().limits.idle_max;
+                let idle_max = self.context.settings().patience().idle_max;
                 let now = self.context.replica.unix_ms();
                 let since = Duration::from_millis(now.saturating_sub(record.heard_unix_ms));
                 since.min(idle_max.saturating_sub(RETAINED_MIN))

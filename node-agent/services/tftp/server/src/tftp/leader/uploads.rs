@@ -176,7 +176,7 @@ impl Leader {
             Ok(partial) => {
                 self.context.options.metrics.request("upload_opened");
                 self.context.replica.expect_commit();
-                let upload = Upload::open(terms, self.context.settings().limits, now);
+                let upload = Upload::open(terms, self.context.settings().patience(), now);
                 self.enter_upload(partial, upload, false);
             }
             Err(reason) => {
@@ -238,7 +238,10 @@ impl Leader {
                 has_oack: !spec.oack.is_empty(),
                 bytes_max: self.context.settings().uploads.bytes_max,
             };
-            let (limits, come) = (self.context.settings().limits, (extent.bytes, extent.is_whole));
+            let (limits, come) = (
+                self.context.settings().patience(),
+                (extent.bytes, extent.is_whole),
+            );
             let upload = Upload::resume(terms, limits, come, speaks, self.now());
             self.context.options.metrics.resumed();
             self.enter_upload(partial, upload, true);

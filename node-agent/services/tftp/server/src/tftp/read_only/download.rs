@@ -100,7 +100,7 @@ impl Download {
             .request_log()
             .download_started(history_id(key), &request.path, &fixed);
         let download = Self {
-            transfer: Transfer::open(terms(&fixed), context.settings().limits, Duration::ZERO),
+            transfer: Transfer::open(terms(&fixed), context.settings().patience(), Duration::ZERO),
             context,
             socket,
             fixed,
@@ -135,7 +135,12 @@ impl Download {
         };
         context.options.metrics.resumed();
         let download = Self {
-            transfer: Transfer::resume(terms(&fixed), context.settings().limits, known, Duration::ZERO),
+            transfer: Transfer::resume(
+                terms(&fixed),
+                context.settings().patience(),
+                known,
+                Duration::ZERO,
+            ),
             context,
             socket,
             fixed,
@@ -187,7 +192,7 @@ impl Download {
     async fn await_turn(&self) -> bool {
         let (context, began) = (&self.context, Instant::now());
         while !*context.options.controls.read_only.borrow() && !context.replica.lease().is_valid() {
-            if began.elapsed() > context.settings().limits.idle_max {
+            if began.elapsed() > context.settings().patience().idle_max {
                 return false;
             }
             let role = *context.replica.leadership().borrow();
