@@ -1,4 +1,7 @@
 //! Decides whether an existing object belongs to a group, may be adopted by it, or must be left alone. Pure.
+//!
+//! The operator neither modifies another owner's object nor advises deleting it. It adopts only objects with the
+//! group's labels and no owner.
 
 use kube::{Resource, ResourceExt};
 

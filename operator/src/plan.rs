@@ -2,6 +2,8 @@
 //!
 //! Membership changes come first (`operator_api::membership`), then pod replacements. The plan never does two things at
 //! once, and never costs a group its quorum. Every action is safe to retry, and is decided from a fresh observation.
+//!
+//! No StatefulSet deletes a volume. The operator does, after the member has left its group.
 
 pub(crate) mod backups;
 pub(crate) mod boot;

@@ -1,75 +1,83 @@
-//! ARCHITECTURE.md stays short, and its diagram shows the real dependencies between the product's crates.
+//! ARCHITECTURE.md stays short, and its picture and flows match the folders.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
-use std::process::Command;
+use std::path::{Path, PathBuf};
 
 use e2e::program::source_root;
 
 /// Size limit of the page, which a newcomer reads in one sitting.
-const BYTES_MAX: usize = 12_000;
-
-/// Pairs of a crate and one of its dependencies.
-type Arrows = BTreeSet<(String, String)>;
+const BYTES_MAX: usize = 7_500;
 
 fn page() -> String {
     fs::read_to_string(source_root().join("ARCHITECTURE.md")).unwrap()
 }
 
-/// The arrows of the Mermaid diagram, whose lines have the form `a & b --> c --> d`.
-fn drawn() -> Arrows {
-    let page = page();
-    let (_, rest) = page.split_once("```mermaid").unwrap();
-    let (diagram, _) = rest.split_once("```").unwrap();
-    let mut arrows = Arrows::new();
-    for line in diagram.lines() {
-        let stages: Vec<_> = line.trim().split(" --> ").collect();
-        for pair in stages.windows(2) {
-            for from in pair[0].split(" & ") {
-                arrows.extend(pair[1].split(" & ").map(|to| (from.to_owned(), to.to_owned())));
-            }
-        }
-    }
-    arrows
-}
-
-/// The dependencies between the product's crates, without `base`, `parse` and those of tests.
-fn real() -> Arrows {
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["metadata", "--no-deps", "--format-version", "1"]);
-    let output = cargo.current_dir(source_root()).output().unwrap();
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    let workspace = Path::new(metadata["workspace_root"].as_str().unwrap());
-    let name = |of: &serde_json::Value| of["name"].as_str().unwrap().to_owned();
-    let mut arrows = Arrows::new();
-    for package in metadata["packages"].as_array().unwrap() {
-        let manifest = Path::new(package["manifest_path"].as_str().unwrap());
-        if manifest.starts_with(workspace.join("e2e")) || manifest.starts_with(workspace.join("bench")) {
-            continue;
-        }
-        let dependencies = package["dependencies"].as_array().unwrap().iter();
-        let ours = dependencies.filter(|used| used["path"].is_string() && used["kind"].is_null());
-        arrows.extend(ours.map(|used| (name(package), name(used))));
-    }
-    arrows.retain(|(_, to)| to != "base" && to != "parse");
-    arrows
-}
-
-fn has_path(arrows: &Arrows, from: &str, to: &str) -> bool {
-    let mut next = arrows.iter().filter(|(start, _)| start == from);
-    next.any(|(_, end)| end == to || has_path(arrows, end, to))
+/// The folders of the picture, in its order. Two spaces indent each level.
+fn drawn() -> Vec<PathBuf> {
+    let (page, mut parents) = (page(), Vec::new());
+    let lines = page.split("```").nth(1).unwrap().lines().skip(1);
+    let folders = lines.map(|line| {
+        parents.truncate((line.len() - line.trim_start().len()) / 2);
+        parents.push(line.split_whitespace().next().unwrap());
+        source_root().join(parents.concat())
+    });
+    folders.collect()
 }
 
 #[test]
-fn diagram_shows_the_dependencies_between_crates() {
-    let (drawn, real) = (drawn(), real());
-    let invented: Vec<_> = drawn.difference(&real).collect();
-    assert!(invented.is_empty(), "these are no dependencies: {invented:?}");
-    let missing = real.iter().filter(|(from, to)| !has_path(&drawn, from, to));
-    let missing: Vec<_> = missing.collect();
-    assert!(missing.is_empty(), "draw these dependencies: {missing:?}");
+fn picture_shows_the_folders_of_the_platform_and_the_services() {
+    let drawn = drawn();
+    for folder in &drawn {
+        assert!(folder.is_dir(), "{} does not exist", folder.display());
+    }
+    for parent in ["node-agent/platform", "node-agent/services"] {
+        for entry in fs::read_dir(source_root().join(parent)).unwrap() {
+            let folder = entry.unwrap().path();
+            assert!(drawn.contains(&folder), "draw {}", folder.display());
+        }
+    }
+}
+
+#[test]
+fn folders_of_the_agent_use_only_those_below_them_in_the_picture() {
+    let (drawn, agent) = (drawn(), source_root().join("node-agent"));
+    let place = |path: &serde_json::Value| {
+        let path = Path::new(path.as_str()?);
+        let place = drawn.iter().rposition(|folder| path.starts_with(folder));
+        place.filter(|_| path.starts_with(&agent))
+    };
+    let metadata = crate::tidy::cargo("metadata --no-deps --format-version 1").unwrap();
+    let metadata: serde_json::Value = serde_json::from_str(&metadata).unwrap();
+    let mut compared = 0;
+    for package in metadata["packages"].as_array().unwrap() {
+        let dependencies = package["dependencies"].as_array().unwrap().iter();
+        for used in dependencies.filter(|used| used["kind"].is_null()) {
+            if let Some((from, to)) = place(&package["manifest_path"]).zip(place(&used["path"])) {
+                assert!(from <= to, "{} uses {}", package["name"], used["name"]);
+                compared += 1;
+            }
+        }
+    }
+    assert!(compared > drawn.len());
+}
+
+/// A flow names a folder, and then the files in it.
+#[test]
+fn flows_name_files_that_exist() {
+    let (page, mut folder) = (page(), source_root().to_owned());
+    let flows = page.split("\n## ").find(|part| part.starts_with("Three flows"));
+    for name in flows.unwrap().split('`').skip(1).step_by(2) {
+        if Path::new(name).extension().is_some_and(|end| end == "rs") {
+            assert!(
+                folder.join(name).is_file(),
+                "{name} is not in {}",
+                folder.display()
+            );
+        } else if name.contains('/') {
+            folder = source_root().join(name);
+        }
+    }
 }
 
 #[test]
@@ -77,6 +85,6 @@ fn page_stays_short() {
     let bytes = page().len();
     assert!(
         bytes <= BYTES_MAX,
-        "{bytes} bytes: move details to docs/internals"
+        "{bytes} bytes: move details to the headers of modules"
     );
 }

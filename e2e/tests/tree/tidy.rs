@@ -348,7 +348,7 @@ fn crates_use_only_the_crates_they_may() {
             );
             assert!(
                 !matches!(used, "kube" | "k8s-openapi") || WITH_KUBE.contains(&name),
-                "{name} must not use {used}: ARCHITECTURE.md says why"
+                "{name} must not use {used}"
             );
             assert!(
                 used != "openraft" || name == "replication",

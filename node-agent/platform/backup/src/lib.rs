@@ -4,6 +4,14 @@
 //! decisions. `restore.rs` reads
 //! the file that a group is restored from. `continuous.rs` archives and replays the log. `decoder.rs` finds the
 //! service that can read a backup.
+//!
+//! # Invariants
+//!
+//! - No backup relies on unverified content, unless the administrator allows it.
+//! - Retention removes no backup of an unrelated group, and none without the archive's lock.
+//! - No restore silently stops early, mixes histories or compares rules.
+//! - A restored group reuses no revision or other counter but ban numbers.
+//! - No client waits for an archive.
 
 mod archive;
 mod bootstrap;

@@ -2,6 +2,8 @@
 //!
 //! glibc keeps freed memory that lies below memory in use. A key-value member that had stored and compacted 250,000
 //! values kept 110 MiB, of which it used 50.
+//!
+//! This is the product's only crate with `unsafe` code.
 
 /// Returns free memory to the operating system. Threads that allocate meanwhile may block: about 10 ms with 100 MiB in
 /// use, and 100 ms with 1 GiB. Does nothing without glibc, since other allocators do this themselves.

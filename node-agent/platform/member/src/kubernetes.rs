@@ -3,6 +3,8 @@
 //! The Service has no selector. The operator creates its EndpointSlices ("slices"), and the leader writes its own
 //! address into them. Raft alone decides who leads, and the slices only mirror that. So the API server never affects
 //! how a member serves clients. An API server outage only delays the update.
+//!
+//! A slice's epoch never decreases. Members speak to the API server without the `kube` crate.
 
 mod api;
 mod https;

@@ -4,6 +4,8 @@
 //! Each source is synced by its own task. Every step is planned from the source and the replicated files, so a new
 //! leader resumes where the old one stopped, and does nothing if the files are in sync. `drift.rs` keeps it from undoing
 //! the old leader's changes if their directories differ, and `contact.rs` from undoing a restore.
+//!
+//! No source changes or removes a file that it did not add, or has not seen in its directory.
 
 mod baseline;
 mod contact;

@@ -1,4 +1,6 @@
 //! One version of the group's configuration. It holds tokens, passwords and private keys, so its JSON is encrypted.
+//!
+//! No `apply` reads this content, so a member without the key still follows the log.
 
 use std::collections::BTreeSet;
 

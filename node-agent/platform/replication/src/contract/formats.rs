@@ -2,6 +2,9 @@
 //!
 //! A new kind of log entry needs a new format. Raise [`LOG_FORMAT`], and propose such an entry only once
 //! [`Replica::group_format`](crate::Replica::group_format) has reached the new number.
+//!
+//! New rules apply before an entry is written, so that no old entry gets a new meaning. The log's format and its clock
+//! never decrease.
 
 /// The newest format of log entries and snapshots that this build reads.
 pub const LOG_FORMAT: u32 = 15;

@@ -1,5 +1,7 @@
 //! Deletes a member's former data, once its group has provided that data again. Nothing else deletes a log or a
 //! snapshot that the member has given up.
+//!
+//! Clippy demands a reason for any other removal of a file.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -20,6 +20,8 @@
 //! a write alone.
 //!
 //! To restore a backup, the first seed, which has the backup, bootstraps the group alone, and the others join it.
+//!
+//! No group is bootstrapped twice, nor over a trace of another.
 
 mod announce;
 pub(crate) mod client;

@@ -1,4 +1,6 @@
 //! The `Peer` gRPC service: checks that an RPC is addressed to this member, and passes it to Raft or to the service.
+//!
+//! No member accepts a call that is addressed to another group or member.
 
 use std::sync::Arc;
 use std::time::Duration;

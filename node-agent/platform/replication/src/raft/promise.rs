@@ -4,6 +4,8 @@
 //! Each message of a leader renews the promise, for as long as the leader asks. A restarted voter does not know what it
 //! promised last, so it waits for its *limit*, which it never exceeds in a response. A limit above that of the timing
 //! profiles is stored before it is used.
+//!
+//! The lease is 90 % of the promise, counted from the *sending* of the heartbeat.
 
 use std::sync::Arc;
 use std::time::Duration;

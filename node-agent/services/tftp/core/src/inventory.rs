@@ -11,6 +11,9 @@
 //! `machine.rs` has the rules for a boot, `edit.rs` those for an administrator's changes, and `declared.rs` those for
 //! Kubernetes resources. `order.rs` keeps an old sheet or manifest from installing. `legacy.rs` has the
 //! rules that only stored logs need.
+//!
+//! No one-time boot starts after its deadline, or in doubt of its machine. The compare-and-swap is in the group's log,
+//! which an edge cache's own log never replaces.
 
 mod change;
 mod declared;

@@ -10,6 +10,9 @@
 //!
 //! Paths on disk are built from hashes only, never from client input. A file is renamed into place after it has been
 //! hashed and fsynced, so every file in `ab/` is complete. Each read from the disk is verified (`integrity.rs`).
+//!
+//! No client names a path on a disk. Content is addressed by its hash, and kept while a file or a running download
+//! needs it.
 
 mod batch;
 mod cache;

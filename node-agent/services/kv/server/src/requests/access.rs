@@ -4,6 +4,9 @@
 //! A token grants an access level on a prefix. The prefix applies to the names of keys, journals, bus addresses and log
 //! servers. A user of etcd's Auth API has permissions on ranges of the same names instead. Without a tokens file and
 //! with authentication disabled, every client has all rights.
+//!
+//! No client sees or cancels another token's idempotent request, or uses its lease. No stream outlives its token's
+//! rights. A wait for a lock, which returns no data, ends only with its user's permission.
 
 mod authenticator;
 pub(crate) mod expiring;

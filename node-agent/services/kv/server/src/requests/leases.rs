@@ -1,4 +1,6 @@
 //! Lease queries. Grants, renewals and revocations enter through `Writes`; `expiry` removes what is due.
+//!
+//! No lease expires within a TTL of an acknowledged renewal. Only the log removes a leased key.
 
 pub(crate) mod clock;
 pub(crate) mod expiry;
