@@ -264,7 +264,7 @@ fn bytes_that_are_no_message_are_not_written() {
     assert_eq!(from_protobuf(RequestOp::fields(), &nested), None);
 }
 
-fn any_bytes() -> impl Strategy<Value = Bytes> {
+fn any_bytes() -> impl Strategy<Value = bytes::Bytes> {
     prop::collection::vec(any::<u8>(), 0..9).prop_map(Into::into)
 }
 
