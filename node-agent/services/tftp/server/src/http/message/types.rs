@@ -3,6 +3,8 @@
 /// The types that `mime_guess` lacks or names otherwise, and their extensions. UEFI HTTP boot recognizes
 /// `application/efi`, and falls back to the file name for all other types (UEFI specification, 24.7.5.1.3).
 const OWN_TYPES: &[(&str, &[&str])] = &[
+    // On a boot server, these are GRUB's modules and a kernel's configuration, not video and XML.
+    (UNKNOWN, &["mod", "config"]),
     ("application/efi", &["efi"]),
     ("application/gzip", &["tgz"]),
     ("application/x-tar", &["tar"]),
@@ -69,6 +71,11 @@ mod tests {
             (["a.xhtml", ""], true, ("application/xhtml+xml", true)),
             (["shim.bin", "boot.efi"], false, ("application/efi", false)),
             (["web.example.org", "a.JSON"], true, ("application/json", false)),
+            (
+                ["linux.mod", "a.config"],
+                false,
+                ("application/octet-stream", false),
+            ),
             (["a.rpm", "a.iso"], false, ("application/octet-stream", false)),
             (["vmlinuz", "a.0"], true, ("application/octet-stream", false)),
         ] {
