@@ -31,12 +31,11 @@ const EXPANDED_VALUES_MAX: usize = 100_000;
 type Mistake = (u64, String);
 
 impl Parsed {
-    /// The text is JSON if `path` ends in `.json`, and otherwise YAML, of which JSON is a subset. The YAML parser alone
-    /// would take mistakes in JSON, such as a `//` comment in a list, for text.
+    /// The text is YAML if `path` ends in `.yaml` or `.yml`, and otherwise JSON. The YAML parser would take mistakes in
+    /// JSON, such as a `//` comment in a list, for text.
     pub(crate) fn new(path: &Path, text: String) -> anyhow::Result<Self> {
-        let is_yaml = !path
-            .extension()
-            .is_some_and(|end| end.eq_ignore_ascii_case("json"));
+        let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+        let is_yaml = extension == "yaml" || extension == "yml";
         let (value, repeated) = match is_yaml {
             true => (
                 yaml(&text, DuplicateKeyPolicy::LastWins),
@@ -45,9 +44,11 @@ impl Parsed {
             false => (json(&text), json::<UniqueKeys>(&text).err()),
         };
         let located = |(line, why): Mistake| format!("{}, line {line}: {why}", path.display());
-        let value = value.map_err(|mistake| match is_yaml || text.trim_start().starts_with('{') {
-            true => anyhow!(located(mistake)),
-            false => anyhow!("{}: name it .yaml if it is YAML", located(mistake)),
+        let value = value.map_err(|mistake| {
+            match is_yaml || text.trim_start().starts_with('{') || text.trim().is_empty() {
+                true => anyhow!(located(mistake)),
+                false => anyhow!("{}: name it .yaml if it is YAML", located(mistake)),
+            }
         });
         let Value::Object(fields) = value? else {
             bail!("{} must hold a JSON object or a YAML mapping", path.display());
@@ -219,7 +220,12 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> anyhow::Result<Parsed> {
-        Parsed::new(Path::new("file"), text.to_owned())
+        let name = if text.starts_with('{') {
+            "file"
+        } else {
+            "file.yaml"
+        };
+        Parsed::new(Path::new(name), text.to_owned())
     }
 
     #[test]
@@ -238,14 +244,16 @@ mod tests {
         let named = |name: &str, text: &str| Parsed::new(Path::new(name), text.to_owned());
         let text =
             "{\r\n\t\"a\":[1,\"\\u00e4\\/\\ud83d\\ude00\",\"no\"],\r\n\t\"b\":null,\"c\":{\"d\":1.5}\r\n}";
-        for name in ["a.json", "A.JSON", "a.yaml", "a.conf", "/dev/stdin"] {
+        for name in ["a.json", "A.YML", "a.yaml", "a.conf", "/dev/stdin"] {
             let fields = Value::from(named(name, text).unwrap().fields);
             let expected = json!({"a": [1, "ä/😀", "no"], "b": null, "c": {"d": 1.5}});
             assert_eq!(fields, expected, "{name}");
         }
-        assert!(named("a.json", "{\"a\": [// none\n]}").is_err());
-        let why = named("a.json", "a: 1").unwrap_err().to_string();
-        assert!(why.ends_with("name it .yaml if it is YAML"), "{why}");
+        for name in ["a.json", "a.conf"] {
+            assert!(named(name, "{\"a\": [\n// \"b\",\n\"c\"]}").is_err(), "{name}");
+            let why = named(name, "a: 1").unwrap_err().to_string();
+            assert!(why.ends_with("name it .yaml if it is YAML"), "{why}");
+        }
     }
 
     #[test]
@@ -254,7 +262,7 @@ mod tests {
             let parsed = parse(text).unwrap();
             assert_eq!(parsed.fields["a"], json!([{"b": 2}]));
             let why = parsed.refuse_repeated().unwrap_err().to_string();
-            assert!(why.starts_with("file, line 3: the key `b` is repeated"), "{why}");
+            assert!(why.contains(", line 3: the key `b` is repeated"), "{why}");
         }
     }
 
