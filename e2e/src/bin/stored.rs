@@ -78,14 +78,7 @@ fn store_local_groups(commit: &str) -> anyhow::Result<()> {
 type Store = fn(&mut Group, &Path) -> anyhow::Result<()>;
 
 fn store_kv_and_queue_a_write(group: &mut Group, backups: &Path) -> anyhow::Result<()> {
-    group.stop()?;
     store_kv_owned(group)?;
-    group.launch()?;
-    // The tokens have become a part of the group's configuration, and the clients below have none.
-    let open = group.scratch().join("open.json");
-    std::fs::write(&open, r#"{"service": {"kind": "kv", "tokensFile": null}}"#).context("writing a file")?;
-    let open = open.to_str().context("a path that is not UTF-8")?;
-    group.succeed(&["config", "apply", open, "--service", "kv", "--yes"])?;
     store_kv(group)?;
     back_up(group, ServiceKind::Kv, backups)?;
     queue_offline_write(group)

@@ -131,9 +131,22 @@ pub fn queue_offline_write(group: &mut Group) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stores an idempotent request that belongs to a token. The members run without `local`, which has no option for a
-/// tokens file.
-pub fn store_kv_owned(group: &Group) -> anyhow::Result<()> {
+/// Stores an idempotent request that belongs to a token, and leaves the group running without tokens.
+pub fn store_kv_owned(group: &mut Group) -> anyhow::Result<()> {
+    group.stop()?;
+    store_with_token(group)?;
+    group.launch()?;
+    // The tokens have become a part of the group's configuration.
+    let open = group.scratch().join("open.json");
+    fs::write(&open, r#"{"service": {"kind": "kv", "tokensFile": null}}"#).context("writing a file")?;
+    let open = open.to_str().context("a path that is not UTF-8")?;
+    group
+        .succeed(&["config", "apply", open, "--service", "kv", "--yes"])
+        .map(drop)
+}
+
+/// The members run without `local`, which has no option for a tokens file.
+fn store_with_token(group: &Group) -> anyhow::Result<()> {
     let tokens = group.scratch().join("tokens.json");
     let token = json!({ "tokens": [{ "name": "app", "token": TOKEN, "access": "write" }] });
     fs::write(&tokens, token.to_string()).context("writing the tokens")?;

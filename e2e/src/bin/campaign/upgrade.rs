@@ -82,9 +82,7 @@ fn store(group: &mut Group, service: ServiceKind) -> anyhow::Result<()> {
         ServiceKind::Tftp => store_tftp(group),
         ServiceKind::Adc => store_adc(group),
         ServiceKind::Kv => {
-            group.stop()?;
             store_kv_owned(group)?;
-            group.launch()?;
             store_kv(group)
         }
         ServiceKind::Other(_) => unreachable!("the harness runs only the shipped services"),
