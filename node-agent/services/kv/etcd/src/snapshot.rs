@@ -8,7 +8,7 @@
 //! decodes their contents, and [`Snapshot::read`] keeps the latest record of each key. [`SnapshotFile`] writes a file.
 //!
 //! ```no_run
-//! let snapshot = etcd_snapshot::Snapshot::read(std::fs::File::open("snapshot.db")?)?;
+//! let snapshot = etcd_api::snapshot::Snapshot::read(std::fs::File::open("snapshot.db")?)?;
 //! println!("{} keys at revision {}", snapshot.keys.len(), snapshot.revision);
 //! for key in snapshot.keys {
 //!     let key = key?;

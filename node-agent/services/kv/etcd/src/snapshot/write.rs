@@ -30,7 +30,7 @@ const STORAGE_VERSION: &[u8] = b"3.6.0";
 /// `--mark-compacted` forces all watchers to start over.
 ///
 /// ```
-/// # use etcd_snapshot::{KeyValue, SnapshotFile};
+/// # use etcd_api::snapshot::{KeyValue, SnapshotFile};
 /// let key = KeyValue {
 ///     key: "greeting".into(),
 ///     value: "hello".into(),
@@ -43,7 +43,7 @@ const STORAGE_VERSION: &[u8] = b"3.6.0";
 /// let expected = file.bytes();
 /// let chunks: Result<Vec<_>, _> = file.collect();
 /// assert_eq!(chunks?.concat().len() as u64, expected);
-/// # Ok::<(), etcd_snapshot::WriteError>(())
+/// # Ok::<(), etcd_api::snapshot::WriteError>(())
 /// ```
 ///
 /// # What it costs
