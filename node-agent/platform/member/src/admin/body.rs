@@ -49,7 +49,7 @@ pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Outcome<T> {
     })
 }
 
-/// Streams a request body. It ends with an error if the client sends nothing for [`BODY_IDLE_MAX`].
+/// Streams a request body. It ends with an error if the client sends nothing for `BODY_IDLE_MAX`.
 pub fn timed(body: Body) -> ByteStream {
     let chunks = body.into_data_stream().map_err(io::Error::other);
     let chunks = tokio_stream::StreamExt::timeout(chunks, BODY_IDLE_MAX);

@@ -1,6 +1,6 @@
 //! The replicated state machine of the TFTP service: the files, the running downloads and the boot inventory. Pure.
 //!
-//! The state holds no file data. Files and sessions reference content by SHA-256, and [`tftp_server::content`] stores it on
+//! The state holds no file data. Files and sessions reference content by SHA-256, and `tftp_server::content` stores it on
 //! each member's disk. Content is *referenced* while a file or a live session points to it, so a download keeps its
 //! version when the file is replaced or removed. Any member may delete unreferenced content, but keeps that of the
 //! trash while it has room.
