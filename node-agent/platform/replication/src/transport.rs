@@ -3,6 +3,7 @@
 pub(crate) mod address_book;
 pub(crate) mod dial;
 pub(crate) mod exchange;
+mod identity;
 pub(crate) mod incoming;
 pub(crate) mod peers;
 pub(crate) mod proto;

@@ -6,13 +6,12 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use base::Reloadable;
 use base::pem::{certificate_refused, certificates, private_key};
-use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
-use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -20,6 +19,7 @@ use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{info, warn};
 
+use super::identity::{Dates, PeerIdentity};
 use crate::contract::errors::StartError;
 use crate::contract::options::PeerTls;
 use crate::platform::TcpStream;
@@ -58,7 +58,14 @@ impl Certificates {
             files.cert_file.clone(),
             files.key_file.clone(),
         ];
-        let parse = move |contents: &[Vec<u8>]| tls_config(contents, &name).map(Arc::new);
+        let is_reload = AtomicBool::new(false);
+        let parse = move |contents: &[Vec<u8>]| {
+            let dates = match is_reload.swap(true, Ordering::Relaxed) {
+                true => Dates::Enforced,
+                false => Dates::Ignored,
+            };
+            tls_config(contents, &name, dates).map(Arc::new)
+        };
         let reloadable = Reloadable::open("peer certificates", paths, parse).map_err(failed)?;
         let watch = reloadable.watch(|alarm| match alarm {
             None => info!("reloaded the peer certificates; new connections use them"),
@@ -80,7 +87,7 @@ impl Certificates {
 
     /// Other certificates for the same server name. `pem` holds the CAs, the certificate and the key.
     pub(crate) fn with(&self, pem: [&str; 3]) -> Result<Self, String> {
-        let config = tls_config(&pem.map(Vec::from), &self.current().name)?;
+        let config = tls_config(&pem.map(Vec::from), &self.current().name, Dates::Ignored)?;
         Ok(Self {
             replacement: watch::Sender::new(Some(Arc::new(config))),
             ..self.clone()
@@ -114,7 +121,15 @@ impl Certificates {
     /// Performs the TLS handshake on an incoming connection.
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let tls_config = self.current();
-        tls_config.acceptor.accept(stream).await.map(TlsStream::from)
+        let from = stream.peer_addr()?.ip();
+        let accepted = tls_config.acceptor.accept(stream).await;
+        if let Err(error) = &accepted
+            && let Some(refusal @ rustls::Error::InvalidCertificate(_)) =
+                error.get_ref().and_then(|cause| cause.downcast_ref())
+        {
+            base::audit::failed_login(&format!("a peer ({refusal})"), &from.to_string());
+        }
+        accepted.map(TlsStream::from)
     }
 
     /// Whether an incoming connection is plaintext and TLS is optional. If TLS is optional, this waits for the first
@@ -139,7 +154,11 @@ impl Certificates {
 }
 
 /// Builds the TLS configuration. `contents` holds the CA file, the certificate chain and the key, in this order.
-fn tls_config(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<PeerTlsConfig, String> {
+fn tls_config(
+    contents: &[Vec<u8>],
+    name: &ServerName<'static>,
+    dates: Dates,
+) -> Result<PeerTlsConfig, String> {
     let (ca_bundle, chain, key) = (&contents[0], &contents[1], &contents[2]);
     let digest = digest(ca_bundle, chain);
     let mut trusted = RootCertStore::empty();
@@ -148,29 +167,26 @@ fn tls_config(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<PeerTl
             .add(ca)
             .map_err(|error| format!("a CA certificate is invalid: {error}"))?;
     }
-    let trusted = Arc::new(trusted);
     let chain = certificates(chain, "certificate")?;
     let key = private_key(key)?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let text = |error: &dyn std::fmt::Display| error.to_string();
-    let of_servers = WebPkiServerVerifier::builder_with_provider(trusted.clone(), provider.clone())
-        .build()
-        .map_err(|error| text(&error))?;
-    let of_clients = WebPkiClientVerifier::builder_with_provider(trusted, provider.clone())
-        .build()
-        .map_err(|error| text(&error))?;
+    let identity =
+        Arc::new(PeerIdentity::new(name.clone(), trusted, &provider).map_err(|error| text(&error))?);
     let mut client = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| text(&error))?
-        .with_webpki_verifier(of_servers)
+        .dangerous()
+        .with_custom_certificate_verifier(identity.clone())
         .with_client_auth_cert(chain.clone(), key.clone_key())
         .map_err(|error| certificate_refused(&error))?;
     let mut server = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| text(&error))?
-        .with_client_cert_verifier(of_clients)
-        .with_single_cert(chain, key)
+        .with_client_cert_verifier(identity.clone())
+        .with_single_cert(chain.clone(), key)
         .map_err(|error| certificate_refused(&error))?;
+    identity.check_own(&chain, dates)?;
     // Disable session resumption: each connection must present its certificate, whose CA may no longer be trusted.
     client.resumption = Resumption::disabled();
     server.send_tls13_tickets = 0;

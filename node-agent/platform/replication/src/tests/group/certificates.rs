@@ -20,7 +20,31 @@ struct TestCa {
     ca: String,
     certificate: String,
     key: String,
+    issuer: Arc<rcgen::Issuer<'static, rcgen::KeyPair>>,
 }
+
+/// Makes a certificate differ from a peer's.
+type Flaw = fn(&mut rcgen::CertificateParams);
+
+/// Each way in which a certificate of the group's CA can fail to be a peer's, with a word of the reason.
+const FLAWS: [(Flaw, &str); 4] = [
+    (
+        |params| params.subject_alt_names = vec![rcgen::SanType::DnsName("shop.web".try_into().unwrap())],
+        "shop.web",
+    ),
+    (
+        |params| params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth],
+        "usage for client authentication",
+    ),
+    (
+        |params| params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth],
+        "usage for server authentication",
+    ),
+    (
+        |params| params.not_after = rcgen::date_time_ymd(2001, 1, 1),
+        "expired",
+    ),
+];
 
 impl TestCa {
     fn new() -> Self {
@@ -28,13 +52,25 @@ impl TestCa {
         let mut params = rcgen::CertificateParams::new(Vec::<String>::new()).unwrap();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let ca = params.self_signed(&key).unwrap();
-        let issuer = rcgen::Issuer::new(params, key);
-        let key = rcgen::KeyPair::generate().unwrap();
-        let params = rcgen::CertificateParams::new(vec![NAME.to_owned()]).unwrap();
-        Self {
+        let without_certificate = Self {
             ca: ca.pem(),
-            certificate: params.signed_by(&key, &issuer).unwrap().pem(),
+            certificate: String::new(),
+            key: String::new(),
+            issuer: Arc::new(rcgen::Issuer::new(params, key)),
+        };
+        without_certificate.issue(|_| {})
+    }
+
+    /// The same CA with another certificate.
+    fn issue(&self, flaw: Flaw) -> Self {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut params = rcgen::CertificateParams::new(vec![NAME.to_owned()]).unwrap();
+        flaw(&mut params);
+        Self {
+            ca: self.ca.clone(),
+            certificate: params.signed_by(&key, &self.issuer).unwrap().pem(),
             key: key.serialize_pem(),
+            issuer: self.issuer.clone(),
         }
     }
 
@@ -260,4 +296,33 @@ async fn files_that_cannot_be_used_leave_what_was_there_and_are_complained_about
     }
     fs::write(&files.key_file, &good.key).unwrap();
     alarm(member, str::is_empty).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn certificate_that_is_no_peers_opens_no_connection_and_replaces_no_valid_one() {
+    let good = TestCa::new();
+    let mut group = Group::new();
+    let files = good.begin(group.directory.path());
+    group.tls = Some(files.clone());
+    group.start(0).await;
+    let member = &group.members[&0];
+    for (flaw, why) in FLAWS {
+        let flawed = good.issue(flaw);
+        assert!(flawed.call(member.options.peer_listen).await.is_err(), "{why}");
+        flawed.show(&files, &[&good]);
+        alarm(member, |said| said.contains(why)).await;
+        assert!(good.is_shown(&good.call(member.options.peer_listen).await.unwrap()));
+    }
+}
+
+#[test]
+fn member_with_a_flawed_certificate_starts_only_if_its_dates_are_the_flaw() {
+    let (ca, directory) = (TestCa::new(), tempfile::tempdir().unwrap());
+    for (flaw, why) in FLAWS {
+        let opened = crate::transport::tls::Certificates::open(&ca.issue(flaw).begin(directory.path()));
+        match opened {
+            Ok(_) => assert_eq!(why, "expired"),
+            Err(error) => assert!(why != "expired" && error.to_string().contains(why), "{error}"),
+        }
+    }
 }
