@@ -189,6 +189,7 @@ impl FileStore for Adapter {
                     name: &asked.name,
                     client: asked.from,
                     writes: false,
+                    is_http: false,
                 };
                 let file = match self
                     .replica

@@ -42,6 +42,7 @@ impl HttpServer {
                 name: &format!("{}/{rest}", request.name.trim_end_matches('/')),
                 client,
                 writes: false,
+                is_http: true,
             };
             let named = self
                 .replica

@@ -32,6 +32,7 @@ impl HttpServer {
                 name,
                 client,
                 writes: false,
+                is_http: true,
             };
             self.replica
                 .local(|state| naming.resolve_without(state, asked, &login, declined, &mut |_| {}))

@@ -303,10 +303,10 @@ impl Naming {
     /// rules' settings. Returns `None` if the rules deny the name, or rewrite it to a template, because one client's
     /// upload must not replace a shared template.
     pub fn of_upload(&self, uploads: &Uploads, name: &str, client: IpAddr) -> Option<(String, RuleSettings)> {
-        self.of_upload_as(uploads, name, client, &Login::default())
+        self.upload_name(uploads, name, client, None)
     }
 
-    /// Like [`Naming::of_upload`], for a client that may have logged in.
+    /// Like [`Naming::of_upload`], for an HTTP client, which may have logged in.
     pub fn of_upload_as(
         &self,
         uploads: &Uploads,
@@ -314,11 +314,24 @@ impl Naming {
         client: IpAddr,
         login: &Login,
     ) -> Option<(String, RuleSettings)> {
+        self.upload_name(uploads, name, client, Some(login))
+    }
+
+    fn upload_name(
+        &self,
+        uploads: &Uploads,
+        name: &str,
+        client: IpAddr,
+        over_http: Option<&Login>,
+    ) -> Option<(String, RuleSettings)> {
+        let anonymous = Login::default();
+        let login = over_http.unwrap_or(&anonymous);
         let client = client.to_canonical();
         let asked = NameRequest {
             name,
             client,
             writes: true,
+            is_http: over_http.is_some(),
         };
         // A name that leads outside stays as it is, and the caller reports it as invalid.
         let inside = self.without_parents(asked, &|_| false, &mut |_| {});
@@ -407,6 +420,7 @@ mod tests {
             name,
             client: [192, 0, 2, 7].into(),
             writes: false,
+            is_http: false,
         };
         match naming.resolve(state, asked, &mut |_| {}) {
             Resolution::File(path, _) => Some(path.to_string()),
@@ -422,6 +436,7 @@ mod tests {
             name: "menu",
             client: [192, 0, 2, 7].into(),
             writes: false,
+            is_http: false,
         };
         let beside = |upstream: &str| {
             let named = naming.resolve(&state(&["default"]), asked, &mut |_| {});
@@ -465,6 +480,7 @@ mod tests {
             name: "quorate-boot/booted/mac-525400000001",
             client: [192, 0, 2, 7].into(),
             writes: false,
+            is_http: false,
         };
         let all = rule("^.*$", Action::Try(vec!["fallback".to_owned()]));
         let named = Naming::new(None, Names::new(vec![all]), false).resolve(&state, asked, &mut |_| {});
@@ -524,6 +540,7 @@ mod tests {
             name: "MENU",
             client: [192, 0, 2, 7].into(),
             writes: false,
+            is_http: false,
         };
         let named = naming.resolve(&state(&["menu"]), asked, &mut |_| {});
         assert!(matches!(named, Resolution::File(_, terms) if terms.tables.is_some()));
@@ -542,6 +559,7 @@ mod tests {
             name: "a",
             client: "::ffff:192.0.2.7".parse().unwrap(),
             writes: false,
+            is_http: false,
         };
         let named = naming.resolve(&state(&["a-192.0.2.7"]), asked, &mut |_| {});
         assert!(matches!(named, Resolution::File(..)), "{named:?}");

@@ -113,6 +113,7 @@ impl Naming {
             name: &request.name,
             client: request.client,
             writes: false,
+            is_http: false,
         };
         let mut declined = Vec::new();
         let (file, rendered) = loop {

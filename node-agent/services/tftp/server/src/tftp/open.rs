@@ -120,6 +120,7 @@ fn check_without(
         name: &request.path,
         client: key.client(),
         writes: false,
+        is_http: false,
     };
     let naming = &context.settings().naming;
     let named = context

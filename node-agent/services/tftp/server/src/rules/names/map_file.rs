@@ -110,6 +110,8 @@ pub struct NameRequest<'a> {
     pub client: IpAddr,
     /// Whether the request is an upload.
     pub writes: bool,
+    /// Whether the name is the path of a URL.
+    pub is_http: bool,
 }
 
 impl MapFile {
@@ -153,6 +155,9 @@ impl MapFile {
 
     /// Applies the rules and returns the rewritten name. `is_file` reports whether a file exists.
     ///
+    /// A TFTP client may send a name with or without a leading slash, and rules are written for either. A URL's path
+    /// always has one, so it stands for both spellings: a denial of either counts, and so does the first rewrite.
+    ///
     /// # Errors
     /// When a rule denies the request, or the rules do not terminate.
     pub fn apply(
@@ -160,6 +165,16 @@ impl MapFile {
         asked: NameRequest<'_>,
         is_file: &dyn Fn(&str) -> bool,
     ) -> Result<String, RemapError> {
+        if !asked.is_http {
+            return self.rewrite(asked, is_file);
+        }
+        let bare = asked.name.trim_start_matches('/');
+        let of = |name: &str| self.rewrite(NameRequest { name, ..asked }, is_file);
+        let (of_bare, of_slashed) = (of(bare)?, of(&format!("/{bare}"))?);
+        Ok(if of_bare == bare { of_slashed } else { of_bare })
+    }
+
+    fn rewrite(&self, asked: NameRequest<'_>, is_file: &dyn Fn(&str) -> bool) -> Result<String, RemapError> {
         let mut name = asked.name.to_owned();
         let mut next = 0;
         let mut steps = 0;
@@ -407,6 +422,7 @@ mod tests {
             name,
             client: [192, 0, 2, 169].into(),
             writes: false,
+            is_http: false,
         };
         let is_file = |name: &str| name == "there";
         assert_eq!(map.apply(asked, &is_file), expected.map(str::to_owned), "{name}");
@@ -456,6 +472,7 @@ mod tests {
             name: &base::bytes::escape(b"a\x90\xfd\xff"),
             client: [192, 0, 2, 169].into(),
             writes: false,
+            is_http: false,
         };
         let name = map.apply(asked, &|_| false).unwrap();
         assert_eq!(base::bytes::unescape(&name), b"a\xe9");

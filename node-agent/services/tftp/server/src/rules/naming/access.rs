@@ -50,6 +50,7 @@ impl Naming {
                 name,
                 client,
                 writes: false,
+                is_http: false,
             };
             match self.resolve(state, asked, &mut |_| {}) {
                 Resolution::File(file, terms) => file == *path && terms.tables.is_none(),
@@ -120,6 +121,7 @@ mod tests {
                 name,
                 client: CLIENT,
                 writes: false,
+                is_http: false,
             };
             assert_eq!(
                 naming.resolve(&state, asked, &mut |_| {}),
@@ -144,6 +146,7 @@ mod tests {
                 name,
                 client: CLIENT,
                 writes: false,
+                is_http: false,
             };
             let named = naming.resolve_as(&state, asked, &login, &mut |_| {});
             assert_eq!(named == Resolution::Refused, login.is_insufficient(), "{name}");

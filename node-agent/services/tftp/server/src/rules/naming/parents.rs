@@ -46,7 +46,7 @@ mod tests {
     use super::*;
     use crate::rules::Uploads;
     use crate::rules::names::map_file::MapFile;
-    use crate::rules::names::{Action, Names};
+    use crate::rules::names::{Action, Names, Resolution};
 
     fn with_map(text: &str) -> Naming {
         let input = TextInput::Memory {
@@ -94,6 +94,32 @@ mod tests {
         ] {
             let file = resolved(&with_map(map), &state, name);
             assert_eq!(file.as_deref(), expected, "{map}: {name}");
+        }
+    }
+
+    #[test]
+    fn url_meets_the_rules_for_both_spellings_of_its_name() {
+        let state = state(&["a", "new/a"]);
+        for (map, expected) in [
+            ("", Some("a")),
+            ("a ^a", None),
+            ("a ^/a", None),
+            ("r ^a new/a", Some("new/a")),
+            ("r ^/a new/a", Some("new/a")),
+        ] {
+            for name in ["/a", "//a", "/b/../a"] {
+                let asked = NameRequest {
+                    name,
+                    client: [192, 0, 2, 7].into(),
+                    writes: false,
+                    is_http: true,
+                };
+                let file = match with_map(map).resolve(&state, asked, &mut |_| {}) {
+                    Resolution::File(path, _) => Some(path.to_string()),
+                    _ => None,
+                };
+                assert_eq!(file.as_deref(), expected, "{map}: {name}");
+            }
         }
     }
 
