@@ -289,7 +289,19 @@ fn one_template_and_one_table_configure_all_phones() -> anyhow::Result<()> {
     let unknown = answer(&group, &[], "0004f2000003.cfg")?;
     assert!(unknown.starts_with("404"), "{unknown}");
     assert_eq!(group.download("0004f2000003.cfg", &[])?.refusal()?.0, 1);
-    assert_eq!(group.ls()?.len(), 2, "what was made is no file of the group");
+    let listed = group.cli("files ls")?;
+    assert!(
+        listed.contains("phones.json") && !listed.contains("0004f2"),
+        "what was made is no file of the group: {listed}"
+    );
+    for name in ["phone.cfg", "phones.json"] {
+        assert!(answer(&group, &[], name)?.starts_with("403 "), "{name}");
+        assert!(group.client()?.is_refused(name)?, "{name}");
+    }
+    assert!(
+        group.ls()?.is_empty(),
+        "the admin port lists them without a token"
+    );
     Ok(())
 }
 

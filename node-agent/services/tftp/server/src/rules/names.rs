@@ -5,6 +5,7 @@
 
 mod login;
 pub mod map_file;
+mod products;
 mod templates;
 
 use std::fmt;
@@ -29,6 +30,8 @@ pub struct Names {
     rules: Vec<NameRule>,
     /// The users that the rule with the same index admits. A missing or empty list admits all clients.
     users: Vec<Vec<String>>,
+    /// The names that the rule with the same index leads requests to.
+    products: Vec<Option<Regex>>,
 }
 
 /// A rule that applies to the names that match a pattern.
@@ -73,6 +76,8 @@ pub struct RuleSettings {
     pub generated: Option<Box<crate::boot::route::Generated>>,
     /// The names that were tried before this file, and do not exist here. No rule sets it.
     pub missed: Vec<FilePath>,
+    /// Whether the request has passed a rule under the name of that rule's template. No rule sets it.
+    pub names_template: bool,
 }
 
 /// The result of resolving a requested name.
@@ -103,8 +108,9 @@ impl Resolution {
 impl Names {
     /// Creates a rule list. The rules apply in the given order.
     #[must_use]
-    pub const fn new(rules: Vec<NameRule>) -> Self {
+    pub fn new(rules: Vec<NameRule>) -> Self {
         Self {
+            products: rules.iter().map(products::of).collect(),
             rules,
             users: Vec::new(),
         }
@@ -304,6 +310,7 @@ impl Search<'_> {
         let rules = &self.names.rules;
         for (index, rule) in rules.iter().enumerate().skip(next) {
             let name = path.as_str();
+            terms.names_template |= self.names.renders(index, name);
             let Some(groups) = rule.pattern.captures(name).filter(|_| rule.is_for(self.client)) else {
                 continue;
             };
@@ -521,7 +528,7 @@ mod tests {
                 rule 1 (``) matches and keeps the name
                 rule 2 (`^a`) matches and keeps the name
                 the file `a` exists
-                => File(FilePath("a"), RuleSettings { block_size_max: Some(512), window_size_max: None, ignored_options: ["tsize", "tsize"], tables: None, groups: [], generated: None, missed: [] })
+                => File(FilePath("a"), RuleSettings { block_size_max: Some(512), window_size_max: None, ignored_options: ["tsize", "tsize"], tables: None, groups: [], generated: None, missed: [], names_template: false })
             "#]],
         );
     }

@@ -159,6 +159,12 @@ impl Naming {
             note(format_args!("`{path}` is the source of a profile's template"));
             return Resolution::Refused;
         }
+        if terms.generated.is_none() && self.names.would_expose(path, terms, self.ignores_case) {
+            note(format_args!(
+                "`{path}` is a table or the source of a template, which only a token may read"
+            ));
+            return Resolution::Refused;
+        }
         // A profile's attached file is stored under its hash, but rules name it as machines request it.
         for name in &crate::boot::route::attached_names(state, path.as_str()) {
             note(format_args!(

@@ -2,7 +2,7 @@
 
 use tftp_core::path::FilePath;
 
-use super::{Action, NameRule, Names};
+use super::{Action, NameRule, Names, RuleSettings};
 use crate::rules::template::trial::Route;
 
 /// The client of a rule that applies to all: an address for documentation (RFC 5737).
@@ -32,16 +32,31 @@ impl Names {
             .filter_map(|name| FilePath::try_new(name).ok())
     }
 
-    /// Whether a rule can lead some request to `path` and render it. A capture group counts as any text.
+    /// Whether a rule can lead some request to `path` and render it.
     pub(crate) fn may_render(&self, path: &FilePath) -> bool {
-        let path = path.as_str();
-        self.template_rules().any(|rule| match &rule.action {
-            Action::Keep => rule.pattern.is_match(path),
-            Action::Try(names) => names
-                .iter()
-                .any(|to| may_produce(rule.pattern.as_str(), to, path)),
-            Action::Refuse => false,
-        })
+        (0..self.rules.len()).any(|rule| self.renders(rule, path.as_str()))
+    }
+
+    /// Whether the rule with this index can lead some request to `name` and render it.
+    pub(super) fn renders(&self, rule: usize, name: &str) -> bool {
+        self.rules[rule].terms.tables.is_some() && self.produces(rule, name)
+    }
+
+    fn produces(&self, rule: usize, name: &str) -> bool {
+        self.products[rule]
+            .as_ref()
+            .is_some_and(|products| products.is_match(name))
+    }
+
+    /// Whether sending `path` under these `terms` would show a table, or a template that is not rendered.
+    pub(crate) fn would_expose(&self, path: &FilePath, terms: &RuleSettings, ignores_case: bool) -> bool {
+        let is_same = |named: FilePath| named.as_str().to_lowercase() == path.as_str().to_lowercase();
+        let is_template = || {
+            terms.names_template
+                || self.may_render(path)
+                || ignores_case && self.named_templates().any(is_same)
+        };
+        self.tables().any(|table| table == path) || terms.tables.is_none() && is_template()
     }
 
     /// The ways in which clients reach the template `path`, each with the tables that it then has.
@@ -63,11 +78,8 @@ impl Names {
             };
             Some((route, marking.next_back()?.terms.tables.clone()?))
         };
-        let rewriting = self.rules.iter().filter(|rule| match &rule.action {
-            Action::Try(names) => names
-                .iter()
-                .any(|to| may_produce(rule.pattern.as_str(), to, path)),
-            Action::Keep | Action::Refuse => false,
+        let rewriting = self.rules.iter().enumerate().filter_map(|(index, rule)| {
+            (rule.action != Action::Keep && self.produces(index, path)).then_some(rule)
         });
         let mut routes = Vec::from_iter(rewriting.filter_map(route));
         // A rule that rewrites to the template has the capture groups that it needs.
@@ -79,40 +91,5 @@ impl Names {
 
     fn template_rules(&self) -> impl DoubleEndedIterator<Item = &NameRule> {
         self.rules.iter().filter(|rule| rule.terms.tables.is_some())
-    }
-}
-
-/// Whether `path` has the texts that come before the first placeholder of `to` and after its last. They need to be at
-/// the ends of `path` only where `pattern` is anchored, since `to` replaces just the matched part of a name.
-fn may_produce(pattern: &str, to: &str, path: &str) -> bool {
-    let first = to.split('$').next().unwrap_or(to).trim_start_matches('/');
-    let last = match to.rsplit_once('$') {
-        None => first,
-        Some((_, rest)) if rest.starts_with('{') => rest.split_once('}').map_or("", |(_, last)| last),
-        Some((_, rest)) => rest.trim_start_matches(|next: char| next.is_ascii_alphanumeric() || next == '_'),
-    };
-    let is_at_start = pattern.trim_start_matches("(?i)").starts_with('^');
-    path.contains(first)
-        && path.contains(last)
-        && (!is_at_start || path.starts_with(first))
-        && (!pattern.ends_with('$') || path.ends_with(last))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn replacement_matches_the_paths_that_it_can_produce() {
-        for (pattern, to, path, other) in [
-            ("^[0-9a-f]+.cfg$", "/phone.cfg", "phone.cfg", "old/phone.cfg"),
-            ("^(.*).cfg$", "models/$1.j2", "models/t46.j2", "models/t46.rom"),
-            ("^(.*).cfg$", "${1}_menu", "lab_menu", "lab_menu.png"),
-            ("[.]cfg$", ".cfg.j2", "lab/a.cfg.j2", "lab/a.cfg"),
-            ("^menus/", "templates/", "templates/a", "menus/templates/a"),
-        ] {
-            assert!(may_produce(pattern, to, path), "{path}");
-            assert!(!may_produce(pattern, to, other), "{other}");
-        }
     }
 }

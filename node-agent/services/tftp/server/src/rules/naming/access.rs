@@ -133,6 +133,45 @@ mod tests {
     }
 
     #[test]
+    fn no_name_leads_to_a_table_or_to_the_source_of_a_template() {
+        let mut phones = to("^[0-9a-f]{4}$", &["hosts/$0", "Phone.cfg"]);
+        phones.terms.tables = Some(vec![FilePath::try_new("phones.csv").unwrap()]);
+        let mut of_lab = refuse_from("^menu$", "10.0.0.0/8");
+        (of_lab.action, of_lab.terms.tables) = (Action::Keep, Some(Vec::new()));
+        let rules = vec![
+            phones,
+            of_lab,
+            to("^any/", &[""]),
+            to("^hosts/", &["site/hosts/"]),
+        ];
+        let naming = Naming::new(None, Names::new(rules), true);
+        let state = state(&[
+            "phone.cfg",
+            "phones.csv",
+            "menu",
+            "site/hosts/00aa",
+            "site/hosts/logo",
+        ]);
+        for name in [
+            "phone.cfg",
+            "PHONES.csv",
+            "any/phones.csv",
+            "any/phone.cfg",
+            "menu",
+            "hosts/00aa",
+        ] {
+            assert_eq!(resolved(&naming, &state, name), None, "{name}");
+        }
+        for (name, file) in [
+            ("00aa", "site/hosts/00aa"),
+            ("00bb", "phone.cfg"),
+            ("hosts/logo", "site/hosts/logo"),
+        ] {
+            assert_eq!(resolved(&naming, &state, name).as_deref(), Some(file));
+        }
+    }
+
+    #[test]
     fn no_spelling_of_a_name_evades_its_users() {
         let rules = vec![
             to("^old/", &["phones/"]),
