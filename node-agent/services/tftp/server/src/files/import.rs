@@ -3,6 +3,7 @@
 //! An entry that cannot be served never fails the scan: it is reported as skipped, with the reason.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::{fs, io};
@@ -229,6 +230,14 @@ impl Walk {
             return Err("it is a symbolic link that leads outside".into());
         }
         let metadata = fs::metadata(&target).map_err(unreadable)?;
+        ensure_public(&target, &metadata)?;
+        // A link can lead into a directory that the scan skips.
+        if target != source {
+            let is_below_root = |above: &&Path| *above != self.root && above.starts_with(&self.root);
+            for directory in target.ancestors().skip(1).take_while(is_below_root) {
+                ensure_public(directory, &fs::metadata(directory).map_err(unreadable)?)?;
+            }
+        }
         if metadata.is_dir() {
             // Following a link to an ancestor would loop forever.
             if parent
@@ -267,6 +276,20 @@ impl Walk {
     }
 }
 
+/// Fails for what is not meant for every client. Like tftpd-hpa, this goes by the permissions of other users.
+fn ensure_public(path: &Path, metadata: &fs::Metadata) -> Result<(), &'static str> {
+    match (metadata.is_dir(), metadata.mode()) {
+        _ if path.ends_with(".git") => Err("it belongs to a Git repository's metadata"),
+        (true, mode) if mode & 0o001 == 0 => {
+            Err("not everyone may enter its directory; `chmod o+x` publishes it")
+        }
+        (false, mode) if metadata.is_file() && mode & 0o004 == 0 => {
+            Err("not everyone may read it; `chmod o+r` publishes it")
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Whether vim, nano or Emacs uses this name for a copy of a file. The copy would evade a rule that refuses the file.
 fn is_of_editor(segment: &str) -> bool {
     let is_swap_file = matches!(
@@ -292,9 +315,31 @@ fn is_of_kubelet(segment: &str) -> bool {
 mod tests {
     use std::ffi::OsStr;
     use std::os::unix::ffi::OsStrExt;
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     use super::*;
+
+    #[test]
+    fn private_files_and_git_metadata_are_skipped_and_named_also_behind_a_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        for name in ["open/a", "open/key", "closed/a", ".git/config", "module/.git"] {
+            fs::create_dir_all(at(name).parent().unwrap()).unwrap();
+            fs::write(at(name), "").unwrap();
+            symlink(name, at(&format!("to-{}", name.replace('/', "-")))).unwrap();
+        }
+        for (name, mode) in [("", 0o700), ("open/key", 0o640), ("closed", 0o750)] {
+            fs::set_permissions(at(name), fs::Permissions::from_mode(mode)).unwrap();
+        }
+        let found = import(dir.path()).unwrap();
+        let files = Vec::from_iter(found.files.iter().map(|file| file.path.as_str()));
+        assert_eq!(files, ["open/a", "to-open-a"]);
+        assert_eq!(found.skipped.len(), 8, "{:?}", found.skipped);
+        assert!(
+            found.lacks("open/key"),
+            "a source must withdraw a file that became private"
+        );
+    }
 
     #[test]
     fn files_are_found_and_links_stay_inside() {
