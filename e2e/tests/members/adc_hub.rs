@@ -473,3 +473,19 @@ fn status_shows_the_topic_only_of_an_open_hub() {
         assert_eq!(status.unwrap().body.contains("meeting at noon"), !is_closed);
     }
 }
+
+#[test]
+fn password_from_another_machine_is_refused_without_tls() -> anyhow::Result<()> {
+    let group = start(json!({"proxyNetworks": ["127.0.0.2/32"], "selfRegistration": true}));
+    let mut remote = over_ipv6(group.adc_port());
+    remote.greet()?;
+    remote.identify(&AdcIdentity::new("remote"))?;
+    remote.wait_until_in()?;
+    remote.say("+regme plain")?;
+    remote.expect("the refusal", |line| line.contains("only\\sover\\sTLS"))?;
+    let mut local = join(group.adc_port(), "local");
+    local.say("+regme plain")?;
+    local.expect("the confirmation", |line| line.contains("you\\sare\\sregistered"))?;
+    ensure!(!group.cli("adc audit")?.contains("registered remote"));
+    Ok(())
+}

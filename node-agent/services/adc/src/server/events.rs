@@ -127,6 +127,8 @@ pub(super) enum ToHub {
         link: LinkId,
         text: String,
         is_tls: bool,
+        /// Whether the client is on this machine.
+        is_loopback: bool,
     },
     /// A line for other users.
     Relay {

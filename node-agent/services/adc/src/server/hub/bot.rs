@@ -58,7 +58,7 @@ impl Setter {
 
 impl Hub {
     /// Executes a user's command, or responds to it.
-    pub(super) fn command(&mut self, link: LinkId, text: &str, is_tls: bool) {
+    pub(super) fn command(&mut self, link: LinkId, text: &str, (is_tls, is_loopback): (bool, bool)) {
         let Some(Client::User { sid }) = self.clients.get(&link) else {
             return;
         };
@@ -67,8 +67,9 @@ impl Hub {
         if self.calls_bot(sid, text) {
             return;
         }
-        // The rule for the account's next login also holds for setting its password.
-        let is_exposed = !is_tls && self.options.policy.needs_tls(class.max(Class::Registered));
+        // Unlike a login, these commands carry the password itself. On loopback, the rule for the next login decides.
+        let is_exposed =
+            !is_tls && (!is_loopback || self.options.policy.needs_tls(class.max(Class::Registered)));
         match bot::parse(text) {
             Ok(Request::Register { .. } | Request::RegisterOther { .. }) if is_exposed => {
                 self.say_to(sid, NEEDS_TLS)

@@ -43,7 +43,12 @@ impl Hub {
                     }
                 }
                 ToHub::Event(event) => self.event(event),
-                ToHub::Command { link, text, is_tls } => self.command(link, &text, is_tls),
+                ToHub::Command {
+                    link,
+                    text,
+                    is_tls,
+                    is_loopback,
+                } => self.command(link, &text, (is_tls, is_loopback)),
                 ToHub::Relay { link, reach, line } => self.relay(link, reach, line),
                 ToHub::Prove { link, proof } => self.proves(link, proof),
                 ToHub::Ended { link, departure } => self.ended(link, departure),

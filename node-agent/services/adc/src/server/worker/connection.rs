@@ -331,6 +331,7 @@ impl Connection {
                 link,
                 text,
                 is_tls: self.wire.is_tls(),
+                is_loopback: self.session.address().to_canonical().is_loopback(),
             }),
             Output::Relay { reach, line } => to_hub.push(self.relay(reach, line)),
             Output::Close(departure) => {
