@@ -1730,7 +1730,7 @@ spec:
                   description: Allows clients to upload files. If several rules match the file's name and the client's address, the one with the longest prefix applies.
                   properties:
                     from:
-                      description: 'Client CIDRs that may upload, such as `192.0.2.0/24`, at most 16. An empty list admits no client. Default: all clients. With `externalTrafficPolicy: Cluster`, clients outside the cluster have the address of a node.'
+                      description: 'Client CIDRs that may upload, such as `192.0.2.0/24`, at most 16. An empty list admits no client. Default: all clients.'
                       items:
                         maxLength: 64
                         minLength: 1

@@ -44,6 +44,9 @@ pub(crate) trait Group:
     /// The service that its members run.
     const SERVICE: ServiceKind;
 
+    /// Whether the service's rules or limits go by a client's address, so that the client Service must keep it.
+    const USES_CLIENT_ADDRESSES: bool = false;
+
     /// The part of the spec that all kinds share.
     fn group(&self) -> &CommonSpec;
 

@@ -241,7 +241,7 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
     pod.env
         .extend(archived(resource).and_then(|(backup, from)| archive::own_place(backup, from, &names)));
     let storage = storage(spec)?;
-    let service = service_shape(spec, settings.ip_family);
+    let service = service_shape(spec, settings.ip_family, K::USES_CLIENT_ADDRESSES);
     let ports = std::iter::once(ClientPort::of(resource)?).chain(resource.web_port()?);
     let ports: Vec<_> = ports.collect();
     let tls_secret = match spec.tls.mode {
@@ -472,8 +472,12 @@ fn storage(spec: &CommonSpec) -> Result<Storage, Invalid> {
     })
 }
 
-fn service_shape(spec: &CommonSpec, usual: IpFamily) -> ServiceShape {
+fn service_shape(spec: &CommonSpec, usual: IpFamily, uses_client_addresses: bool) -> ServiceShape {
     let given = &spec.service;
+    let keeps_addresses = uses_client_addresses && given.type_ != api::ServiceType::ClusterIP;
+    let traffic_policy = given
+        .external_traffic_policy
+        .or(keeps_addresses.then_some(api::ExternalTrafficPolicy::Local));
     let ip_families: Vec<_> = given
         .ip_families
         .iter()
@@ -499,7 +503,7 @@ fn service_shape(spec: &CommonSpec, usual: IpFamily) -> ServiceShape {
         },
         labels: given.labels.clone(),
         annotations: given.annotations.clone(),
-        external_traffic_policy: given.external_traffic_policy.map(|policy| match policy {
+        external_traffic_policy: traffic_policy.map(|policy| match policy {
             api::ExternalTrafficPolicy::Cluster => "Cluster",
             api::ExternalTrafficPolicy::Local => "Local",
         }),

@@ -63,7 +63,7 @@ pub struct ServiceSpec {
     pub labels: BTreeMap<String, String>,
     /// How nodes route external traffic, with type `NodePort` or `LoadBalancer`. `Cluster`: every node forwards it, and
     /// members see a node's address. `Local`: only the node of a serving member accepts it; members see the client's
-    /// address, and downloads survive a failover. Default: `Cluster`.
+    /// address, and downloads survive a failover. Default: `Local`, but `Cluster` for a key-value store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<ExternalTrafficPolicy>,
     /// The load balancer implementation, with type `LoadBalancer`. Immutable while the type is `LoadBalancer`. Default:

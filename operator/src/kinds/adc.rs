@@ -14,6 +14,7 @@ use crate::names::{PASSWORD_KEY, TOKEN_DIR};
 
 impl Group for AdcHub {
     const SERVICE: ServiceKind = ServiceKind::Adc;
+    const USES_CLIENT_ADDRESSES: bool = true;
 
     fn group(&self) -> &CommonSpec {
         &self.spec.group

@@ -10,7 +10,8 @@ use operator_api::Bytes;
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, FileSource, HttpSettings, ServiceSettings, TftpSettings};
 use operator_api::resources::{
-    CommonSpec, ConfigMapKey, ResourceStatus, RestoreSpec, SecretKeyRef, TftpCluster, TftpSource,
+    CommonSpec, ConfigMapKey, ExternalTrafficPolicy, ResourceStatus, RestoreSpec, SecretKeyRef, TftpCluster,
+    TftpSource,
 };
 
 use super::{
@@ -19,6 +20,7 @@ use super::{
 
 impl Group for TftpCluster {
     const SERVICE: ServiceKind = ServiceKind::Tftp;
+    const USES_CLIENT_ADDRESSES: bool = true;
 
     fn group(&self) -> &CommonSpec {
         &self.spec.group
@@ -54,6 +56,17 @@ impl Group for TftpCluster {
     }
 
     fn flaw(&self) -> Option<String> {
+        let names = self.spec.names.iter().map(|rule| &rule.from);
+        let mut networks = names.chain(self.spec.uploads.iter().map(|rule| &rule.from));
+        if self.group().service.external_traffic_policy == Some(ExternalTrafficPolicy::Cluster)
+            && networks.any(|from| !from.is_empty())
+        {
+            return Some(
+                "a rule has `from`, but with `service.externalTrafficPolicy: Cluster` members see a node's address instead \
+                 of the client's: remove that field"
+                    .to_owned(),
+            );
+        }
         match self.service_config(Ipv4Addr::UNSPECIFIED.into()) {
             Ok(ServiceSettings::Tftp(config)) => config.flaw(),
             _ => None,
@@ -260,6 +273,34 @@ mod tests {
 
     use super::*;
     use crate::validate::{Settings, admit};
+
+    #[test]
+    fn rule_with_networks_sees_the_clients_address_or_is_refused() {
+        let settings = Settings {
+            agent_image: Some("agent".to_owned()),
+            ..Settings::default()
+        };
+        let policy = |spec: serde_json::Value| {
+            let resource = json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "TftpCluster", "metadata": {"name": "boot"}, "spec": spec});
+            let resource: TftpCluster = serde_json::from_value(resource).unwrap();
+            admit(&resource, &settings)
+                .ok()
+                .map(|group| group.service.external_traffic_policy)
+        };
+        for (type_, rules) in [("NodePort", "names"), ("LoadBalancer", "uploads")] {
+            let (rule, hiding) = (
+                json!([{"from": ["192.0.2.0/24"]}]),
+                json!({"type": type_, "externalTrafficPolicy": "Cluster"}),
+            );
+            assert_eq!(policy(json!({rules: rule})), Some(None));
+            assert_eq!(
+                policy(json!({rules: rule, "service": {"type": type_}})),
+                Some(Some("Local"))
+            );
+            assert_eq!(policy(json!({rules: rule, "service": hiding})), None);
+            assert_eq!(policy(json!({"service": hiding})), Some(Some("Cluster")));
+        }
+    }
 
     #[test]
     fn missing_capture_group_is_refused_unless_the_spec_was_accepted_before() {

@@ -20,8 +20,7 @@ pub struct UploadRule {
     /// Whether files may be replaced.
     pub overwrite: bool,
     /// Client CIDRs that may upload, such as `192.0.2.0/24`, at most 16. An empty list admits no client. Default: all
-    /// clients. With
-    /// `externalTrafficPolicy: Cluster`, clients outside the cluster have the address of a node.
+    /// clients.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "stated_networks")]
     #[cfg_attr(
         feature = "resources",
