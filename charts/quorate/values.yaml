@@ -1,7 +1,8 @@
 # Each image is <registry>/<repository>:<tag>, or @<digest>. Quote a numeric tag, and pass it with `--set-string` on
 # the command line; otherwise Helm converts it to a number.
 image:
-  registry: docker.io
+  # Required: the registry that you have pushed the images to. A released chart names its own.
+  registry: ""
   # Pull secrets for the operator's image. Members use their resource's `spec.imagePullSecrets`.
   pullSecrets: []
 

@@ -97,7 +97,7 @@ chart_pins_the_images_unless_a_tag_is_set() {
         [[ $(<"$release/install.yaml") == *"/quorate/$binary:$version@sha256:${digest:0:64}"$'\n'* ]]
         [[ $("${render[@]}" --set image.registry=mirror.example) == \
             *" mirror.example/quorate/$binary:$version@sha256:${digest:0:64}"$'\n'* ]]
-        [[ $("${render[@]}" --set $binary.image.tag=mine) == *"/quorate/$binary:mine"$'\n'* ]]
+        [[ $("${render[@]}" --set image.registry=mirror.example,$binary.image.tag=mine) == *"/quorate/$binary:mine"$'\n'* ]]
     done
 }
 

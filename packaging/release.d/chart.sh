@@ -40,7 +40,8 @@ kind: Namespace
 metadata:
   name: quorate
 END
-        helm template quorate "$work/files/quorate-$version.tgz" --namespace quorate --kube-version "$oldest" |
+        helm template quorate "$work/files/quorate-$version.tgz" --namespace quorate --kube-version "$oldest" \
+            --set-string "image.registry=${registry:-registry.invalid}" |
             sed 's|^\( *app.kubernetes.io/managed-by:\) Helm$|\1 kubectl|'
     } >"$work/files/install.yaml"
 }

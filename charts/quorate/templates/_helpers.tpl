@@ -42,7 +42,8 @@ default
 {{/* An image: (dict "root" $ "image" .Values.agent.image). The chart of a release pins its default images to the digests
 that packaging/release has recorded in an annotation. */}}
 {{- define "quorate.image" -}}
-{{- $name := printf "%s/%s" (.image.registry | default .root.Values.image.registry) .image.repository -}}
+{{- $registry := .image.registry | default .root.Values.image.registry | required "set image.registry to the registry that has Quorate's images, or run packaging/install" -}}
+{{- $name := printf "%s/%s" $registry .image.repository -}}
 {{- $released := get (index .root.Chart.Annotations "quorate.dev/image-digests" | fromYaml) .image.repository -}}
 {{- if .image.digest -}}
 {{- printf "%s@%s" $name .image.digest -}}

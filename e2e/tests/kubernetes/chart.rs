@@ -90,3 +90,18 @@ fn installed_for_one_namespace_it_needs_nothing_of_the_cluster() {
     space.apply(&store()).unwrap();
     await_ready(&space).unwrap();
 }
+
+#[test]
+fn chart_of_a_checkout_is_refused_without_a_registry() -> anyhow::Result<()> {
+    let chart = e2e::program::source_root().join("charts/quorate");
+    let output = std::process::Command::new("helm")
+        .args(["template", "q"])
+        .arg(chart)
+        .output()?;
+    let said = String::from_utf8(output.stderr)?;
+    assert!(
+        !output.status.success() && said.contains("set image.registry"),
+        "{said}"
+    );
+    Ok(())
+}

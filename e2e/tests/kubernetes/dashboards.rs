@@ -33,7 +33,7 @@ pub(crate) fn dashboards() -> BTreeMap<String, Value> {
     helm.args(["template", "q"]).arg(chart);
     helm.args([
         "--set",
-        "dashboards.enabled=true",
+        "dashboards.enabled=true,image.registry=registry.example",
         "--show-only",
         "templates/dashboards.yaml",
     ]);
