@@ -22,7 +22,7 @@ macro_rules! reasons {
     };
 }
 
-// A notice reports a change that is under way. It leaves the group healthy, so that a rolling procedure continues.
+// A notice reports a change that is under way, or a risk that affects no client. It leaves the group healthy, so that a rolling procedure continues.
 reasons! {
     NoMemberResponds: Down, "start the members";
     NotJoined: Down, "";
@@ -64,6 +64,7 @@ reasons! {
     FilesDiffer: Notice, "";
     ChangeOnTrial: Notice, "run `quorate-agent config confirm` to keep it";
     OlderCache: Notice, "upgrade it";
+    NoBackup: Notice, "schedule backups, or turn this notice off with `quorate-agent backup --max-age 0`";
 }
 
 impl Reason {

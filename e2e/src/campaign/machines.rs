@@ -361,8 +361,11 @@ impl<'a> Rack<'a> {
             self.supervise()?;
             self.machines.leader_among(&sound, voters)?;
             let verdict = self.machines.verdict();
-            let is_quiet =
-                self.may_have_findings || verdict.findings.iter().all(|found| found.reason == "EvenVoters");
+            let is_quiet = self.may_have_findings
+                || verdict
+                    .findings
+                    .iter()
+                    .all(|found| ["EvenVoters", "NoBackup"].contains(&&*found.reason));
             let is_whole = is_quiet && verdict.failures_tolerated == (voters - 1) / 2;
             ensure!(is_whole || !self.active.is_empty(), "{verdict:?}");
             Ok(())
@@ -431,7 +434,7 @@ impl Stage for Rack<'_> {
             Some(hit) if hit.fault == Fault::ClientPortBlocked && self.blocked_leader == Some(hit.victim) => {
                 let verdict = self.machines.verdict();
                 ensure!(
-                    !verdict.findings.is_empty(),
+                    verdict.findings.iter().any(|found| found.reason != "NoBackup"),
                     Oracle::Verdict.failed("it hides the former leader's firewall")
                 );
             }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use keys::{KeyReport, PeerKeys};
 use operator_api::config::{Deployment, ServiceKind};
-use operator_api::verdict::{ContinuousStatus, Finding, GroupOrigin, MemberReport, Verdict};
+use operator_api::verdict::{ContinuousStatus, Finding, GroupOrigin, MemberReport, Reason, Verdict};
 use parking_lot::Mutex;
 use replication::{Node, NodeId, Slowness};
 use tokio::sync::watch;
@@ -157,6 +157,9 @@ impl Monitor {
         findings.extend(origin::ignored(&self.ignoring_restore(own)));
         if let Some(status) = &*self.backups().continuous().borrow() {
             findings.extend(status.findings(unix_seconds()));
+        }
+        if self.0.observed.config.own().deployment() != Deployment::Local && self.backups().are_missing() {
+            findings.push(Reason::NoBackup.finding("the group has never been backed up"));
         }
         findings.into_iter().for_each(|finding| verdict.add(finding));
         verdict

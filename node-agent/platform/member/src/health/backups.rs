@@ -53,6 +53,12 @@ impl Backups {
         *self.record.borrow()
     }
 
+    /// Whether the group has no backup, and no administrator has turned the check off.
+    pub(super) fn are_missing(&self) -> bool {
+        let is_awaited = |record: BackupRecord| record.completed.is_none() && record.max_age_seconds > 0;
+        self.continuous.borrow().is_none() && self.record().is_none_or(is_awaited)
+    }
+
     /// The alarm while a damaged record is not replaced. Without the age limit in it, no backup would ever be overdue.
     pub(super) fn alarm(&self) -> Option<String> {
         let damage = self.damage.as_ref().filter(|_| self.record().is_none())?;
@@ -94,6 +100,26 @@ impl Backups {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn backups_are_missing_until_one_is_complete_or_the_check_is_turned_off() {
+        for (is_complete, max_age_seconds, are_missing) in [
+            (false, Some(60), true),
+            (false, Some(0), false),
+            (true, None, false),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let backups = Backups::open(dir.path());
+            assert!(backups.are_missing());
+            backups
+                .note(RecordBackup {
+                    is_complete,
+                    max_age_seconds,
+                })
+                .await;
+            assert_eq!(backups.are_missing(), are_missing);
+        }
+    }
 
     #[tokio::test]
     async fn damaged_record_raises_an_alarm_until_another_member_supplies_its_own() {

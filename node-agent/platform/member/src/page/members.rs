@@ -85,12 +85,12 @@ impl<'a> Group<'a> {
         };
         let (tone, summary) = (tone.class(), Text(&summary));
         writeln!(page, "<p class=\"verdict {tone}\">{summary}</p>")?;
-        for finding in findings.iter().map(ToString::to_string) {
-            writeln!(
-                page,
-                "<p class=\"card alarm\" role=\"alert\">{}</p>",
-                Text(&finding)
-            )?;
+        for finding in findings {
+            let kind = match finding.effect() {
+                GroupHealth::Healthy => "class=\"card\"",
+                GroupHealth::Degraded | GroupHealth::Down => "class=\"card alarm\" role=\"alert\"",
+            };
+            writeln!(page, "<p {kind}>{}</p>", Text(&finding.to_string()))?;
         }
         Ok(())
     }
