@@ -31,6 +31,7 @@ pub use crate::services::{
 };
 pub use archive::{
     ArchiveConfig, ArchivedBackup, ContinuousBackup, DEFAULT_KEEP_VARIABLE, OWN_ARCHIVE_VARIABLE,
+    SCHEDULE_VARIABLE,
 };
 pub use declaration::Declaration;
 pub use kubernetes::{KubernetesConfig, POD_USER, VARIABLES};

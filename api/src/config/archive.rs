@@ -12,6 +12,9 @@ pub const OWN_ARCHIVE_VARIABLE: &str = "QUORATE_OWN_ARCHIVE";
 /// an older agent would refuse that.
 pub const DEFAULT_KEEP_VARIABLE: &str = "QUORATE_DEFAULT_KEEP_LAST";
 
+/// The environment variable with a backup's `--schedule`. A backup Job gets no flag, because an older agent would refuse that.
+pub const SCHEDULE_VARIABLE: &str = "QUORATE_BACKUP_SCHEDULE";
+
 /// A group's backup archive: a directory or an S3 prefix. Each group has its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

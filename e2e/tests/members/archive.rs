@@ -76,7 +76,7 @@ fn files_come_back_as_they_were_and_old_backups_go() -> anyhow::Result<()> {
     assert_eq!(stored, 1, "content that two files have is there once");
     old.put("kernel", &second)?;
     old.put("new", &random_bytes(3, 1000))?;
-    back_up(&old, &archive, "")?;
+    back_up(&old, &archive, "--keep-last 9")?;
     assert_eq!(names(&content)?.len(), 3);
     let listed = old.cli(&format!("backup --archive {place} --list"))?;
     let listed: Vec<_> = listed.lines().collect();
@@ -146,14 +146,14 @@ fn empty_group_neither_takes_the_archive_of_a_lost_one_nor_hides_its_backups() -
     let archive = empty.scratch().join("boot");
     let place = archive.display().to_string();
     lost.put("kernel", b"precious")?;
-    back_up(&lost, &archive, "")?;
+    back_up(&lost, &archive, "--keep-last=9")?;
     drop(lost);
     let precious = names(&archive)?.remove(0);
     // Earlier versions wrote no catalog.
     fs::remove_dir_all(archive.join("meta"))?;
     let line = format!("backup --service=tftp --archive {place} --keep-last=1");
     empty.cli_refuses(&line, "holds backups of another group")?;
-    assert_eq!(fs::read_dir(&archive)?.count(), 2);
+    assert_eq!(fs::read_dir(&archive)?.count(), 3);
 
     back_up(&empty, &archive, "--adopt-archive --keep-last=1")?;
     empty.cli(&line)?;
@@ -165,7 +165,7 @@ fn empty_group_neither_takes_the_archive_of_a_lost_one_nor_hides_its_backups() -
 
     let successor = single(Some(archive.join(&precious)))?;
     assert_eq!(successor.get("kernel")?, b"precious");
-    back_up(&successor, &archive, "")?;
+    back_up(&successor, &archive, "--keep-last=9")?;
     let headings = String::from_utf8(empty.command(&["backup", "--archive", &place, "--list"])?.stderr)?;
     let third = headings.lines().nth(2).unwrap_or_default();
     assert!(third.contains("a successor of"), "{headings}");
@@ -176,6 +176,28 @@ fn empty_group_neither_takes_the_archive_of_a_lost_one_nor_hides_its_backups() -
     assert_eq!(report["removedCount"], 2);
     assert_eq!(report["oldestKept"], report["name"]);
     assert_eq!(names(&archive)?.len(), 2);
+    Ok(())
+}
+
+#[test]
+fn retention_removes_only_the_backups_of_its_own_schedule() -> anyhow::Result<()> {
+    let group = single(None)?;
+    let archive = group.scratch().join("boot");
+    let runs = [
+        "",
+        "--keep-last=1",
+        "--keep-last=2 --schedule=weekly",
+        "--keep-last=1 --schedule=timer",
+    ];
+    let mut taken = Vec::new();
+    for flags in runs.repeat(3) {
+        back_up(&group, &archive, flags)?;
+        taken.extend(names(&archive)?.pop());
+    }
+    assert_eq!(
+        names(&archive)?,
+        [0, 4, 6, 8, 9, 10, 11].map(|run| taken[run].clone())
+    );
     Ok(())
 }
 
@@ -204,7 +226,7 @@ fn keys_are_rotated_and_content_goes_with_the_last_backup_of_its_key() -> anyhow
     let (old, new, both) = (key("o")?, key("n")?, key("no")?);
     let check = |key: &str| format!("restore --archive {place} --check {key}");
     group.put("switch.cfg", b"secret")?;
-    back_up(&group, &archive, "")?;
+    back_up(&group, &archive, "--keep-last=9")?;
     group.cli_refuses(&check(&old), "is not encrypted")?;
     back_up(&group, &archive, &format!("{old} --name=before"))?;
     for flags in ["--keep-last=1", &new] {

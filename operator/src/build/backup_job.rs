@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::jiff::Timestamp;
 use kube::{Resource, ResourceExt};
-use operator_api::config::{ArchiveConfig, DEFAULT_KEEP_VARIABLE};
+use operator_api::config::{ArchiveConfig, DEFAULT_KEEP_VARIABLE, SCHEDULE_VARIABLE};
 use operator_api::resources::{BackupKeep, BackupOptions, QuorateBackup, QuorateBackupSpec};
 
 use super::add;
@@ -131,16 +131,17 @@ fn pod(group: &Validated, spec: &BackupOptions, backup: &QuorateBackup, prunes: 
         arguments.extend(spec.keep.days.map(|days| format!("--keep-days={days}")));
     }
     let mut takes = container(group, spec, BACKUP_CONTAINER, arguments);
-    if prunes {
-        takes.env.get_or_insert_default().insert(
-            0,
-            EnvVar {
-                name: DEFAULT_KEEP_VARIABLE.to_owned(),
-                value: Some(BackupKeep::default().last.to_string()),
-                value_from: None,
-            },
-        );
-    }
+    // A backup that must not prune still belongs to the schedule, so that a later one removes it.
+    let default = prunes.then(|| (DEFAULT_KEEP_VARIABLE, BackupKeep::default().last.to_string()));
+    let variables = default
+        .into_iter()
+        .chain([(SCHEDULE_VARIABLE, "operator".to_owned())]);
+    let variables = variables.map(|(name, value)| EnvVar {
+        name: name.to_owned(),
+        value: Some(value),
+        value_from: None,
+    });
+    takes.env.get_or_insert_default().splice(..0, variables);
     let (before, last) = if backup.spec.trial {
         let trial = ["restore".to_owned(), "--trial".to_owned()].into_iter();
         let trial = container(

@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use operator_api::admin::BackupDone;
-use operator_api::config::{ArchiveConfig, ContinuousBackup, DEFAULT_KEEP_VARIABLE};
+use operator_api::config::{ArchiveConfig, ContinuousBackup, DEFAULT_KEEP_VARIABLE, SCHEDULE_VARIABLE};
 use replication::{Backup, BackupHeader, successor_id};
 use uuid::Uuid;
 
@@ -24,6 +24,9 @@ use super::{note, prune};
 /// The lowest default of `--keep-last`, which is that of the Debian package's timer.
 const DEFAULT_KEEP_LAST_MIN: u32 = 14;
 
+/// The schedule of a backup that has a retention, but no `--schedule`.
+const DEFAULT_SCHEDULE: &str = "default";
+
 /// The command-line options for a new backup in an archive.
 #[derive(Debug, clap::Args)]
 pub struct CreateArgs {
@@ -32,6 +35,10 @@ pub struct CreateArgs {
     name: Option<String>,
     #[command(flatten)]
     keep: Retention,
+    /// The schedule that the backup belongs to; by default `default` with a retention, and none without one. A retention
+    /// removes only backups of its own schedule.
+    #[arg(long, value_name = "NAME", env = SCHEDULE_VARIABLE, value_parser = names::checked)]
+    schedule: Option<String>,
     /// Write into an archive that holds backups of another group. Retention never removes those; only --remove does.
     #[arg(long, requires = "archive")]
     adopt_archive: bool,
@@ -52,6 +59,7 @@ impl CreateArgs {
         Self {
             name: Some(names::BASE.to_owned()),
             keep: Retention::default(),
+            schedule: None,
             recoverable_days: Some(options.keep_days),
             adopt_archive: options.adopt_archive,
             trust_content: false,
@@ -92,7 +100,7 @@ impl CreateArgs {
             catalog.save(archive).await;
             let expired = self.expired(&catalog.history(), members.group, &name);
             let failed = || format!("the backup {name} was taken, but retention failed");
-            self.record_retention(archive, lock, &catalog.history(), members.group)
+            self.record_retention(archive, lock, &catalog.history(), (members.group, Some(&name)))
                 .await
                 .with_context(failed)?;
             prune::remove(archive, lock, &mut catalog, &expired)
@@ -114,7 +122,7 @@ impl CreateArgs {
                 bytes,
                 removed: expired.iter().map(BackupName::to_string).collect(),
                 removed_count: expired.len(),
-                oldest_kept: history.scheduled(members.group).min().map(BackupName::to_string),
+                oldest_kept: history.unnamed(members.group).min().map(BackupName::to_string),
             }))
         };
         archive.locked(write).await
@@ -127,10 +135,25 @@ impl CreateArgs {
         }
     }
 
-    /// The archive's succession, with this retention for the backups of `group` if a user has certainly stated it.
-    pub(super) fn succession(&self, history: &History, group: Uuid) -> Succession {
+    fn schedule(&self) -> Option<&str> {
+        let has_retention = self.keep != Retention::default();
+        self.schedule
+            .as_deref()
+            .or_else(|| has_retention.then_some(DEFAULT_SCHEDULE))
+    }
+
+    /// The archive's succession, with the `new` backup in its schedule, and with this retention for the backups of `group`
+    /// if a user has certainly stated it.
+    pub(super) fn succession(
+        &self,
+        history: &History,
+        (group, new): (Uuid, Option<&BackupName>),
+    ) -> Succession {
         let (mut succession, keep) = (history.succession.clone(), self.retention());
-        succession.forget_limits_except(&history.entries().iter().map(|entry| &entry.name).collect());
+        succession.forget_all_except(&history.entries().iter().map(|entry| &entry.name).collect());
+        if let Some((schedule, new)) = self.schedule().zip(new.filter(|new| !new.is_given())) {
+            succession.add_to(schedule, new);
+        }
         // The group's configuration stores a missing option as its default.
         let default_days = ContinuousBackup::new(ArchiveConfig::default()).keep_days;
         let is_default = keep == Retention::default()
@@ -143,7 +166,9 @@ impl CreateArgs {
             }
             None if !is_default => {
                 let may_keep_more = keep.keep_last.is_none_or(|last| last > DEFAULT_KEEP_LAST_MIN);
-                succession.state(may_keep_more.then_some(keep), history.scheduled(group));
+                let taken = succession.taken_by(self.schedule());
+                let own = history.unnamed(group).filter(|name| taken.contains(name));
+                succession.state(may_keep_more.then_some(keep), own);
             }
             _ => {}
         }
@@ -156,9 +181,9 @@ impl CreateArgs {
         archive: &Archive,
         lock: &Lock,
         history: &History,
-        group: Uuid,
+        (group, new): (Uuid, Option<&BackupName>),
     ) -> anyhow::Result<()> {
-        let succession = self.succession(history, group);
+        let succession = self.succession(history, (group, new));
         if succession != history.succession {
             archive.put_succession(lock, &succession).await?;
         }
@@ -167,11 +192,13 @@ impl CreateArgs {
 
     /// The backups that expire after `group` took the backup `new`.
     pub(super) fn expired(&self, history: &History, group: Uuid, new: &BackupName) -> Vec<BackupName> {
+        let succession = self.succession(history, (group, Some(new)));
+        let taken = succession.taken_by(self.schedule());
         let expired = |keep: Retention| match self.recoverable_days.and(keep.keep_days) {
             Some(days) => history.expired_bases(days, group, new),
-            None => history.expired(keep, group, new),
+            None => history.expired((keep, &taken), group, new),
         };
-        self.succession(history, group).expire(self.retention(), expired)
+        succession.expire(self.retention(), expired)
     }
 
     /// Writes the backup and reads it back. Returns its header, and its size with all content in bytes.

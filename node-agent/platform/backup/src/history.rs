@@ -57,14 +57,14 @@ pub(super) struct History {
     pub(super) logged: BTreeSet<Uuid>,
 }
 
-/// The retention policy. The new backup, named backups and backups of other groups are always kept.
+/// The retention policy. The new backup, named backups, and those of other schedules and groups are always kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Retention {
-    /// Keep at most this many backups, and remove the oldest. Named backups are always kept.
+    /// Keep at most this many backups of this --schedule, and remove the oldest. Named backups are always kept.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) keep_last: Option<u32>,
-    /// Remove backups that are older than this many days. The newest one and named ones are always kept.
+    /// Remove backups of this --schedule that are older than this many days. The newest one and named ones are always kept.
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=36500))]
     pub(super) keep_days: Option<u32>,
 }
@@ -262,9 +262,8 @@ impl History {
         Ok(())
     }
 
-    /// The backups that retention applies to, oldest first: those without a user-given name, from `group` or a group
-    /// related to it through restores.
-    pub(super) fn scheduled(&self, group: Uuid) -> impl DoubleEndedIterator<Item = &BackupName> {
+    /// The backups without a user-given name, oldest first, from `group` or a group related to it through restores.
+    pub(super) fn unnamed(&self, group: Uuid) -> impl DoubleEndedIterator<Item = &BackupName> {
         let own = self.entries.iter().filter(move |entry| entry.is_of(group));
         own.map(|entry| &entry.name).filter(|name| !name.is_given())
     }
@@ -295,9 +294,15 @@ impl History {
         expired
     }
 
-    /// The backups that retention removes after `group` took the backup `new`, oldest first.
-    pub(super) fn expired(&self, keep: Retention, group: Uuid, new: &BackupName) -> Vec<BackupName> {
-        let mut newest_first: Vec<_> = self.scheduled(group).rev().collect();
+    /// The backups that retention removes after `group` took the backup `new`, oldest first. It applies only to those that
+    /// its schedule has `taken`.
+    pub(super) fn expired(
+        &self,
+        (keep, taken): (Retention, &BTreeSet<BackupName>),
+        group: Uuid,
+        new: &BackupName,
+    ) -> Vec<BackupName> {
+        let mut newest_first = Vec::from_iter(self.unnamed(group).rev().filter(|name| taken.contains(name)));
         // The new backup counts as the newest, even if the clock is wrong.
         newest_first.sort_by_key(|name| *name != new);
         let last = keep.keep_last.map_or(usize::MAX, |last| last as usize);
@@ -397,7 +402,8 @@ mod tests {
             keep_last: keep.0,
             keep_days: keep.1,
         };
-        let gone = history.expired(keep, LOST, &name(new));
+        let all = history.entries().iter().map(|entry| entry.name.clone()).collect();
+        let gone = history.expired((keep, &all), LOST, &name(new));
         gone.iter().map(|name| name.to_string()[..8].to_owned()).collect()
     }
 

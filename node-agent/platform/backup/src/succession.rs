@@ -25,6 +25,9 @@ pub(super) struct Succession {
     /// For each backup, the last stated retention that applied to it, if that may keep more than a default.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     limits: BTreeMap<BackupName, Retention>,
+    /// The backups that each schedule has taken. Its retention removes no others.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    schedules: BTreeMap<String, BTreeSet<BackupName>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,9 +126,29 @@ impl Succession {
         gone
     }
 
-    /// Forgets the limits of all but these `backups`, which bounds their number.
-    pub(super) fn forget_limits_except(&mut self, backups: &BTreeSet<&BackupName>) {
+    /// Records that `schedule` has taken this backup.
+    pub(super) fn add_to(&mut self, schedule: &str, name: &BackupName) {
+        self.schedules
+            .entry(schedule.to_owned())
+            .or_default()
+            .insert(name.clone());
+    }
+
+    /// The backups that `schedule` has taken.
+    pub(super) fn taken_by(&self, schedule: Option<&str>) -> BTreeSet<BackupName> {
+        schedule
+            .and_then(|schedule| self.schedules.get(schedule))
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    /// Forgets the limits and schedules of all but these `backups`, which bounds their number.
+    pub(super) fn forget_all_except(&mut self, backups: &BTreeSet<&BackupName>) {
         self.limits.retain(|name, _| backups.contains(name));
+        self.schedules.retain(|_, taken| {
+            taken.retain(|name| backups.contains(name));
+            !taken.is_empty()
+        });
     }
 }
 
@@ -188,7 +211,7 @@ mod tests {
                     "{gone:?} of {backups:?}"
                 );
                 backups.retain(|one| !gone.contains(one));
-                order.forget_limits_except(&backups.iter().collect());
+                order.forget_all_except(&backups.iter().collect());
             }
             assert_eq!(backups.len(), 2, "the default applies in the end");
             assert_eq!(order, Succession::default());
@@ -210,8 +233,9 @@ mod tests {
         );
         let text = text.replace(
             "[]}",
-            r#"[],"limits":{"20261209T000000.000Z":{"keepLast":null,"keepDays":30}}}"#,
+            r#"[],"limits":{"20261209T000000.000Z":{"keepLast":null,"keepDays":30}},"schedules":{"timer":["20261209T000000.000Z"]}}"#,
         );
+        order.add_to("timer", &name(9));
         assert_eq!(serde_json::to_string(&order).unwrap(), text);
     }
 }

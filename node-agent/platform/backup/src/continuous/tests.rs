@@ -361,7 +361,7 @@ async fn default_days_remove_no_base_that_stated_ones_have_kept() {
             names[..removed],
             "{keep_days}"
         );
-        history.succession = base.succession(&history, site.group);
+        history.succession = base.succession(&history, (site.group, None));
     }
 }
 

@@ -77,12 +77,13 @@ impl Session {
     /// Records a changed `keepDays` now, because the group may be lost before its next base backup.
     async fn record_retention(&self, archive: &Archive, history: &History) -> anyhow::Result<()> {
         let (base, group) = (CreateArgs::of_base(&self.of.options), self.of.member.group);
-        if base.succession(history, group) == history.succession {
+        if base.succession(history, (group, None)) == history.succession {
             return Ok(());
         }
         let write = async |lock: &Lock| {
             let history = Catalog::read(archive).await?.history();
-            base.record_retention(archive, lock, &history, group).await
+            base.record_retention(archive, lock, &history, (group, None))
+                .await
         };
         archive.locked(write).await
     }
