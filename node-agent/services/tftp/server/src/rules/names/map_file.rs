@@ -156,7 +156,8 @@ impl MapFile {
     /// Applies the rules and returns the rewritten name. `is_file` reports whether a file exists.
     ///
     /// A TFTP client may send a name with or without a leading slash, and rules are written for either. A URL's path
-    /// always has one, so it stands for both spellings: a denial of either counts, and so does the first rewrite.
+    /// always has one, so it stands for both spellings: a denial of either counts. A rewrite of the spelling with the slash
+    /// comes first, because it may confine HTTP clients to a directory.
     ///
     /// # Errors
     /// When a rule denies the request, or the rules do not terminate.
@@ -170,8 +171,13 @@ impl MapFile {
         }
         let bare = asked.name.trim_start_matches('/');
         let of = |name: &str| self.rewrite(NameRequest { name, ..asked }, is_file);
-        let (of_bare, of_slashed) = (of(bare)?, of(&format!("/{bare}"))?);
-        Ok(if of_bare == bare { of_slashed } else { of_bare })
+        let slashed = format!("/{bare}");
+        let (of_bare, of_slashed) = (of(bare)?, of(&slashed)?);
+        Ok(if of_slashed == slashed {
+            of_bare
+        } else {
+            of_slashed
+        })
     }
 
     fn rewrite(&self, asked: NameRequest<'_>, is_file: &dyn Fn(&str) -> bool) -> Result<String, RemapError> {

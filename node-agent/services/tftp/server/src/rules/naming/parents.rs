@@ -106,6 +106,7 @@ mod tests {
             ("a ^/a", None),
             ("r ^a new/a", Some("new/a")),
             ("r ^/a new/a", Some("new/a")),
+            ("r ^/ new/\nr ^a$ ./a", Some("new/a")),
         ] {
             for name in ["/a", "//a", "/b/../a"] {
                 let asked = NameRequest {
