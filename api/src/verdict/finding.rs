@@ -22,7 +22,8 @@ macro_rules! reasons {
     };
 }
 
-// A notice reports a change that is under way, or a risk that affects no client. It leaves the group healthy, so that a rolling procedure continues.
+// A notice reports a change that is under way, or a risk that affects no client. It leaves the group healthy, so
+// that a rolling procedure continues.
 reasons! {
     NoMemberResponds: Down, "start the members";
     NotJoined: Down, "";
