@@ -161,7 +161,7 @@ pub struct MemberDetail {
     /// Which version of the group's configuration the member runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<config::ConfigStatus>,
-    /// Service-specific data for the status page, such as running transfers.
+    /// Service-specific data for the status page. Only a token adds names and values, such as running transfers.
     pub service_detail: serde_json::Value,
 }
 
@@ -420,9 +420,6 @@ pub struct Problem {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_admin_address: Option<String>,
 }
-
-/// Response header of `GET /v1/files`, set when the request had no valid token and access rules may have left files out.
-pub const FILTERED_HEADER: &str = "quorate-filtered";
 
 /// A request with this header, set to `true`, and the admin token lists files or the trash from the copy of any member.
 pub const STALE_HEADER: &str = "quorate-accept-stale";

@@ -37,6 +37,8 @@ impl Browser {
                 "--no-sandbox",
                 "--disable-gpu",
                 "--no-proxy-server",
+                // As a reader does who accepts a member's own certificate.
+                "--ignore-certificate-errors",
             ])
             .arg(format!("--user-data-dir={}", scratch.join("browser").display()))
             .stdin(OwnedFd::from(theirs))

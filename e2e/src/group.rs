@@ -442,8 +442,10 @@ impl Group {
 
     /// The files the group holds.
     pub fn ls(&self) -> anyhow::Result<Vec<FileInfo>> {
-        let leader: SocketAddr = self.leader()?.admin_address.parse()?;
-        let reply = self.admin.get(leader.port(), "/v1/files", "application/json")?;
+        let token = std::fs::read_to_string(self.dir().join("token"))?;
+        let reply = self
+            .admin
+            .get_as(&self.leader()?.admin_address, "/v1/files", token.trim())?;
         ensure!(
             reply.status == 200,
             "/v1/files returned {}: {}",

@@ -267,6 +267,13 @@ impl Machines {
         Ok(file)
     }
 
+    /// Prepares a request to a machine's admin port, with the group's token.
+    pub fn admin_request(&self, number: usize, path: &str) -> anyhow::Result<crate::curl::Curl> {
+        let token = std::fs::read_to_string(self.data(number).join("keys/token"))?;
+        let url = format!("https://{}{path}", self.admin_address(number)?);
+        Ok(curl(url).args(["--insecure"]).token(&token))
+    }
+
     /// Builds a `quorate-agent` command with these arguments for a machine, which has a private `/var/lib/quorate`.
     pub fn command(&self, number: usize, words: &[&str]) -> anyhow::Result<Command> {
         Ok(self.program(number, &[agent()?.into()], words))

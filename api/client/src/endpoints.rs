@@ -26,14 +26,14 @@ use operator_api::config::read_rules::ReadRules;
 use operator_api::verdict::{ContinuousStatus, GroupOrigin};
 use serde::{Deserialize, Serialize};
 
-use crate::route::Access::{self, Public, Rules, Token, TokenIfRules, TokenToChange};
+use crate::route::Access::{self, Public, Token, TokenToChange};
 use crate::route::{Endpoint, LIST_BYTES_MAX, Method, Output, Route, Timeout, endpoints, given_or};
 use crate::{AdminClient, ClientError};
 
 /// Only the group's token.
 const GROUP: Access = Token(&[]);
-/// Reading the boot server's devices and profiles.
-const INVENTORY: Access = TokenIfRules(&[Read, Files], "the list of its devices and profiles");
+/// Reading what a boot server has stored, and what its clients have requested.
+const READ: Access = Token(&[Read, Files]);
 
 /// Size limit of a request with a configuration: twice that of a stored version, whose refusal says more.
 pub const CONFIG_REQUEST_BYTES_MAX: usize = 8 << 20;
@@ -75,6 +75,9 @@ endpoints! {
         /// The status of any member.
         STATUS: Get "/v1/status", Public, timeout = Timeout::Status;
         fn status() -> MemberStatus;
+        /// To any member: the path of a link that logs a browser in to the status page.
+        LOGIN_LINK: Post "/v1/login-link", READ;
+        fn login_link() -> String;
 
         /// Bootstraps a group with this member as its only voter.
         INITIALIZE: Post "/v1/membership/initialize", GROUP, timeout = Timeout::Membership;
@@ -169,15 +172,14 @@ endpoints! {
         fn revoke_token(name: &str) -> bool;
 
         /// To any member: which file a client gets for a name.
-        EXPLAIN: Get "/v1/names", Rules(&[Read, Files]);
+        EXPLAIN: Get "/v1/names", READ;
         fn explain_request(asked: &NameQuery) -> NamePreview;
         /// To any member: the recent requests of devices.
-        DEVICES: Get "/v1/devices", TokenIfRules(&[Read, Files], "the history of its devices"),
-            response_bytes_max = LIST_BYTES_MAX;
+        DEVICES: Get "/v1/devices", READ, response_bytes_max = LIST_BYTES_MAX;
         fn devices(query: &DevicesQuery) -> Devices;
 
-        /// One page of the trash, whose names the access rules may hide.
-        TRASH: Get "/v1/trash", Token(&[Read, Files]);
+        /// One page of the trash.
+        TRASH: Get "/v1/trash", READ;
         fn trash(query: &TrashQuery) -> Vec<TrashedFile>;
         /// Makes versions in the trash the current ones.
         UNDELETE: Post "/v1/trash/undelete", Token(&[Files]), request_bytes_max = SELECTION_BYTES_MAX;
@@ -186,10 +188,10 @@ endpoints! {
         PURGE: Post "/v1/trash/purge", GROUP, request_bytes_max = SELECTION_BYTES_MAX;
         fn purge(selection: &TrashSelection);
         /// The IDs of the directories in which a source has seen the group's files.
-        SOURCE_LOCATIONS: Get "/v1/sources/{name}/locations", Token(&[Read, Files]);
+        SOURCE_LOCATIONS: Get "/v1/sources/{name}/locations", READ;
         fn source_locations[name]() -> Vec<String>;
         /// Whether the leader has imported all files of a source.
-        IS_SOURCE_IMPORTED: Get "/v1/sources/{name}/imported", Token(&[Read, Files]);
+        IS_SOURCE_IMPORTED: Get "/v1/sources/{name}/imported", READ;
         fn is_source_imported[name]() -> bool;
         /// Lets a source remove and replace the files that it has not seen.
         ACCEPT_SOURCE: Post "/v1/sources/{name}/accept", GROUP;
@@ -199,10 +201,10 @@ endpoints! {
         fn keep_source[name]();
 
         /// One page of the boot devices.
-        BOOT_DEVICES: Get "/v1/boot/devices", INVENTORY, response_bytes_max = LIST_BYTES_MAX;
+        BOOT_DEVICES: Get "/v1/boot/devices", READ, response_bytes_max = LIST_BYTES_MAX;
         fn boot_devices(query: &BootDevicesQuery) -> Vec<BootDevice>;
         /// The device with this name or identifier.
-        BOOT_DEVICE: Get "/v1/boot/devices/{device}", INVENTORY;
+        BOOT_DEVICE: Get "/v1/boot/devices/{device}", READ;
         fn boot_device[device]() -> BootDevice;
         /// Creates, changes, assigns or removes devices. Makes all edits, or none.
         EDIT_BOOT_DEVICES: Post "/v1/boot/devices", Token(&[Files]), request_bytes_max = boot::REQUEST_BYTES_MAX;
@@ -211,10 +213,10 @@ endpoints! {
         IGNORE_BOOT_IDENTIFIER: Put "/v1/boot/ignored/{identifier}", Token(&[Files]);
         fn ignore_boot_identifier[identifier]();
         /// All boot profiles.
-        BOOT_PROFILES: Get "/v1/boot/profiles", INVENTORY, response_bytes_max = LIST_BYTES_MAX;
+        BOOT_PROFILES: Get "/v1/boot/profiles", READ, response_bytes_max = LIST_BYTES_MAX;
         fn boot_profiles() -> BootProfiles;
         /// The profile with this name.
-        BOOT_PROFILE: Get "/v1/boot/profiles/{name}", INVENTORY;
+        BOOT_PROFILE: Get "/v1/boot/profiles/{name}", READ;
         fn boot_profile[name]() -> Marked<BootProfile>;
         /// Creates or replaces a profile whose files are stored.
         PUT_BOOT_PROFILE: Put "/v1/boot/profiles/{name}", Token(&[Files]), request_bytes_max = boot::REQUEST_BYTES_MAX;
@@ -286,6 +288,8 @@ endpoints! {
     raw {
         /// The status page.
         PAGE: Get "/", Public;
+        /// Turns the ticket of a [`LOGIN_LINK`] into a cookie, and redirects to the status page.
+        LOGIN: Get "/login/{ticket}", Public;
         /// The liveness probe.
         HEALTHZ: Get "/healthz", Public;
         /// The readiness probe.
@@ -293,16 +297,16 @@ endpoints! {
         /// Prometheus metrics.
         METRICS: Get "/metrics", Public;
         /// See [`AdminClient::files`].
-        FILES: Get "/v1/files", Rules(&[Read, Files, Backup]);
+        FILES: Get "/v1/files", Token(&[Read, Files, Backup]);
         /// See [`AdminClient::put_files`].
         PUT_FILES: Post "/v1/files", Token(&[Files]);
         /// See [`AdminClient::get_file`].
-        GET_FILE: Get "/v1/files/{*path}", Rules(&[Read, Files]);
+        GET_FILE: Get "/v1/files/{*path}", READ;
         /// See [`AdminClient::put_file`].
         PUT_FILE: Put "/v1/files/{*path}", Token(&[Files]);
         /// See [`AdminClient::remove_file`].
         REMOVE_FILE: Delete "/v1/files/{*path}", Token(&[Files]);
-        /// See [`AdminClient::content`]. Access rules apply to names, and a digest has none.
+        /// See [`AdminClient::content`].
         CONTENT: Get "/v1/content/{sha256}", Token(&[Read, Files, Backup]);
         /// See [`AdminClient::backup`].
         BACKUP: Get "/v1/backup", Token(&[Backup]);

@@ -174,15 +174,18 @@ impl AdminClient {
         self.config_version(&endpoints::VersionQuery { version }).await
     }
 
-    /// `GET /v1/files`: lists the files. The flag is true if the request had no valid token, so that access rules may
-    /// have hidden some files.
-    pub async fn files(&self) -> Result<(Vec<FileInfo>, bool), ClientError> {
+    /// `GET /v1/files`: lists the files.
+    pub async fn files(&self) -> Result<Vec<FileInfo>, ClientError> {
         let request = self.request(endpoints::FILES, &[], "")?;
         let response = self.send(request, Body::new("")).await?;
-        let is_filtered = response
-            .headers()
-            .contains_key(operator_api::admin::FILTERED_HEADER);
-        Ok((self.json(response, LIST_BYTES_MAX).await?, is_filtered))
+        // Commit 6086a0ca shortens the list for a caller without a valid token, where later ones refuse.
+        if response.headers().contains_key("quorate-filtered") {
+            return Err(ClientError::Refused {
+                status: StatusCode::UNAUTHORIZED,
+                error: "listing the files needs a valid token".to_owned(),
+            });
+        }
+        self.json(response, LIST_BYTES_MAX).await
     }
 
     /// `PUT /v1/files/{name}`: stores a file of `length` bytes. `source` names the file source (a synced directory or

@@ -49,13 +49,8 @@ pub enum Method {
 /// Who may use a route. The group's token permits everything. The lists name the scopes that are permitted too.
 #[derive(Debug, Clone, Copy)]
 pub enum Access {
-    /// Anyone. Without a token, the response leaves out what the access rules protect.
+    /// Anyone. Only a token or a login adds what clients have stored or requested.
     Public,
-    /// Without a token, the handler applies the group's access rules to the caller's address.
-    Rules(&'static [TokenScope]),
-    /// Needs a token if the group has access rules, because the response names files that only some clients may know
-    /// of. The text names the response in the refusal.
-    TokenIfRules(&'static [TokenScope], &'static str),
     /// Needs a token, unless the request's method only reads.
     TokenToChange(&'static [TokenScope]),
     /// Needs a token.

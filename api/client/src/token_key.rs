@@ -40,6 +40,12 @@ impl TokenKey {
         [ED25519_PKCS8, hmac::sign(&self.0, b"admin TLS key").as_ref()].concat()
     }
 
+    /// Signs a pass to the status page, in hexadecimal.
+    #[must_use]
+    pub fn sign_pass(&self, claims: &str) -> String {
+        hex::encode(hmac::sign(&self.0, format!("status page {claims}").as_bytes()))
+    }
+
     pub(crate) fn public_key(&self) -> Vec<u8> {
         let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&self.private_key());
         pair.expect("any 32 bytes are a key")

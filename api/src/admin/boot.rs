@@ -44,13 +44,13 @@ pub struct BootDevice {
     pub identifiers: Vec<String>,
     /// Those that its boots have presented besides.
     pub learned: Vec<String>,
-    /// The variables for templates; `None` for a reader without a token.
+    /// The variables for templates.
     pub variables: Option<BTreeMap<String, String>>,
     /// What it boots; `None` for the default profile.
     pub assignment: Option<BootAssignment>,
     /// How far its latest boot has come; `None` if the members remember none.
     pub stage: Option<BootStage>,
-    /// Set if a Kubernetes resource has created the device; `None` also for a reader without a token.
+    /// Set if a Kubernetes resource has created the device.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub declaration: Option<Declaration>,
     /// Why its profile cannot be rendered for it. Only `GET /v1/boot/devices/DEVICE` checks that.

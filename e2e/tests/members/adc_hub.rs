@@ -462,19 +462,6 @@ fn slow_readers_of_private_messages_share_one_budget() {
 }
 
 #[test]
-fn status_shows_the_topic_only_of_an_open_hub() {
-    for is_closed in [false, true] {
-        let options = json!({"registeredOnly": is_closed});
-        let group = Setup::adc().members(1).options(options).local().unwrap();
-        group.succeed(&["adc", "topic", "meeting at noon"]).unwrap();
-        let status = group
-            .admin()
-            .get(group.admin_port(0), "/v1/status", "application/json");
-        assert_eq!(status.unwrap().body.contains("meeting at noon"), !is_closed);
-    }
-}
-
-#[test]
 fn password_from_another_machine_is_refused_without_tls() -> anyhow::Result<()> {
     let group = start(json!({"proxyNetworks": ["127.0.0.2/32"], "selfRegistration": true}));
     let mut remote = over_ipv6(group.adc_port());

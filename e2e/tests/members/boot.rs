@@ -110,7 +110,7 @@ fn profiles_are_stored_from_urls_replaced_removed_and_undeleted() -> anyhow::Res
         ensure!(!check("files ls", 0, "loaders/")?.contains("profiles/"));
         check("files undelete --prefix quorate-boot/profiles/p/", 0, "")?;
         check("profiles show p", 0, "-second")?;
-        let page = curl("http://10.0.0.2:9401/").text()?;
+        let page = machines.admin_request(2, "/")?.text()?;
         ensure!(
             page.contains("Names most often missed") && page.contains("absent"),
             "{page}"

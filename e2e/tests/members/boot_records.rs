@@ -243,7 +243,7 @@ fn ticket_is_confirmed_again_after_a_failover_and_by_no_other_boot() -> anyhow::
         ensure!(may_start(&first, &cache)?);
         ensure!(request(&cache, &answers, &[])?.1 == "web1 first");
         ensure!(second.fetch(&cache, "debian", "ks.cfg")?.0 == 409);
-        let history = curl("http://10.0.0.4:9401/v1/devices").text()?;
+        let history = machines.admin_request(4, "/v1/devices")?.text()?;
         let secret = first.0.rsplit('/').next().context("a ticket")?;
         ensure!(
             history.contains("booted/") && !history.contains(secret),
@@ -271,7 +271,7 @@ fn missing_variable_fails_the_boot_visibly_and_a_cancellation_voids_its_ticket()
         let (status, why) = loading.fetch(&server(1), "debian", "quorate-once.ipxe")?;
         ensure!(status == 500 && why.contains("root_password"), "{why}");
         eventually("the page shows the failure", DEADLINE, || {
-            let page = curl("http://10.0.0.1:9401/").text()?;
+            let page = machines.admin_request(1, "/")?.text()?;
             ensure!(
                 page.contains("Network boots") && page.contains(">failed</td>"),
                 "{page}"
@@ -280,11 +280,6 @@ fn missing_variable_fails_the_boot_visibly_and_a_cancellation_voids_its_ticket()
         })?;
         machines.cli_says("profiles assign local web2", 0, "web2 boots local")?;
         ensure!(!may_start(&loading, &server(2))?);
-        let listed = curl("http://10.0.0.1:9401/v1/boot/devices").text()?;
-        ensure!(
-            listed.contains("web1") && !listed.contains("first"),
-            "variables need no token: {listed}"
-        );
         Ok(())
     })
 }
@@ -358,18 +353,7 @@ fn template_source_is_read_only_with_the_token() -> anyhow::Result<()> {
         ensure!(sources.len() == 2, "{listed}");
         for path in sources {
             ensure!(curl(format!("http://10.0.0.1/{path}")).response()?.0 == 403);
-            ensure!(
-                curl(format!("http://10.0.0.1:9401/v1/files/{path}"))
-                    .response()?
-                    .0
-                    == 401
-            );
         }
-        ensure!(
-            !curl("http://10.0.0.1:9401/v1/boot/profiles/debian")
-                .text()?
-                .contains("{{")
-        );
         machines
             .cli_says("profiles show debian", 0, "{{ profile_url }}")
             .map(drop)
@@ -395,7 +379,7 @@ fn browser_shows_failures_and_pending_installations_first_on_a_laptop_and_a_phon
         machines.cli(&format!("profiles assign local {long}"))?;
         request(&server, &format!("select/525400000009_{UUID}_"), &[])?;
 
-        let mut browser = Browser::open("http://10.0.0.1:9401/", machines.scratch())?;
+        let mut browser = Browser::open(machines.cli("login")?.trim(), machines.scratch())?;
         let rows = json!([
             ["web2", "failed", true],
             ["web1", "pending", true],

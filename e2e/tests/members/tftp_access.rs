@@ -1,11 +1,7 @@
 //! If the access rules deny a client a file, it cannot get that file by any other route.
 
-use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use e2e::curl::Curl;
 use e2e::{Group, Setup, Site as _, curl};
-use operator_api::admin::FILTERED_HEADER;
 use serde_json::json;
 
 /// Prepares a request to the admin port, without a token.
@@ -37,10 +33,8 @@ fn write_only_upload_is_read_with_the_token_alone() -> anyhow::Result<()> {
     );
     group.put("open", b"for all")?;
     assert_eq!(switch.response()?, (200, "for all".to_owned()));
-    for request in [group.http(""), admin(&group, "/"), admin(&group, "/v1/files")] {
-        let (status, body) = request.response()?;
-        assert!(status == 200 && !body.contains("backup/"), "{request:?}: {body}");
-    }
+    let (status, listing) = group.http("").response()?;
+    assert!(status == 200 && !listing.contains("backup/"), "{listing}");
     assert_eq!(admin(&group, "/v1/files/backup/switch").response()?.0, 401);
     assert_eq!(group.get("backup/switch")?, b"\"password\"");
     Ok(())
@@ -119,82 +113,4 @@ fn index_file_stands_for_its_directory_under_the_same_rules() -> anyhow::Result<
     assert!(group.http("site/").args(["-I"]).text()?.contains("text/html"));
     assert!(get("menus/")?.1.contains("href=\"./default\""));
     Ok(())
-}
-
-#[test]
-fn admin_port_applies_the_rules_to_the_callers_address() -> anyhow::Result<()> {
-    let rule = json!({"pattern": "^keys/", "from": ["127.0.0.1/32"], "refuse": true});
-    let group = one_member(json!({"names": [rule]}))?;
-    // More than one page of the list.
-    let root = group.scratch().join("root");
-    std::fs::create_dir_all(root.join("keys"))?;
-    for name in (0..260)
-        .map(|number| format!("keys/{number}"))
-        .chain(["open".to_owned()])
-    {
-        std::fs::write(root.join(name), "bytes")?;
-    }
-    group.import(&root)?;
-    for (path, status) in [
-        ("/v1/files/open", 200),
-        ("/v1/files/absent", 404),
-        ("/v1/files/keys/1", 401),
-        ("/v1/files/keys%5C1", 401),
-        ("/v1/files/keys/absent", 401),
-        ("/v1/names?name=keys/1&from=127.0.0.1", 200),
-        ("/v1/names?name=keys/1&from=127.0.0.2", 401),
-    ] {
-        let (seen, body) = admin(&group, path).response()?;
-        assert!(seen == status && !body.contains("keys"), "{path}: {seen} {body}");
-    }
-    let other = |path| admin(&group, path).args(["--interface", "127.0.0.2"]);
-    assert_eq!(other("/v1/files/keys/1").response()?, (200, "bytes".to_owned()));
-    for (list, length) in [(admin(&group, "/v1/files"), 1), (other("/v1/files"), 261)] {
-        assert_eq!(list.json()?.as_array().map(Vec::len), Some(length));
-    }
-    let mut export = Command::new(e2e::program::agent()?);
-    export.args(["files", "--admin", &group.admin_address(1)?.to_string(), "export"]);
-    let said = export.arg(group.scratch().join("out")).output()?.stderr;
-    assert!(String::from_utf8(said)?.contains("nothing is exported"));
-    Ok(())
-}
-
-#[test]
-fn reads_without_a_token_stay_complete_while_the_configuration_changes() -> anyhow::Result<()> {
-    // More than one page of the list.
-    const FILES: usize = 600;
-    let group = one_member(json!({}))?;
-    let root = group.scratch().join("root");
-    std::fs::create_dir(&root)?;
-    for number in 0..FILES {
-        std::fs::write(root.join(number.to_string()), "bytes")?;
-    }
-    group.import(&root)?;
-    let address = group.admin_address(1)?;
-    let is_over = AtomicBool::new(false);
-    let read = async || {
-        let client = reqwest::Client::builder().no_proxy().build().unwrap();
-        let get = async |path| {
-            let response = client.get(format!("http://{address}{path}")).send().await;
-            let response = response.unwrap().error_for_status().unwrap();
-            assert!(!response.headers().contains_key(FILTERED_HEADER));
-            response.text().await.unwrap()
-        };
-        while !is_over.load(Ordering::Relaxed) {
-            assert_eq!(get("/v1/files").await.matches("\"path\"").count(), FILES);
-            assert_eq!(get("/v1/files/7").await, "bytes");
-        }
-    };
-    let runtime = tokio::runtime::Runtime::new()?;
-    std::thread::scope(|scope| {
-        for _ in 0..4 {
-            scope.spawn(|| runtime.block_on(read()));
-        }
-        let applied = (0..20).try_for_each(|round| {
-            let next = json!({"service": {"kind": "tftp", "uploads": [{"prefix": format!("{round}/")}]}});
-            group.cli_with_file("config apply --yes", &next).map(drop)
-        });
-        is_over.store(true, Ordering::Relaxed);
-        applied
-    })
 }

@@ -29,7 +29,6 @@ fn members_that_cannot_decrypt_the_rules_serve_nothing_until_these_are_replaced(
         }
         await_status(machines, 3, "10.0.0.1, 10.0.0.2, 10.0.0.3 need help: version 2")?;
         responds(curl("http://10.0.0.1/public"), 503)?;
-        responds(curl("http://10.0.0.1:9401/v1/files/public"), 503)?;
         let replaces = "replaces a configuration that cannot be decrypted";
         machines.cli_says(&format!("config apply {CONFIG_FILE}"), 0, replaces)?;
         await_file(machines, &ALL, "public", b"public")
@@ -139,7 +138,7 @@ fn member_without_a_quorum_yields_to_one_with_newer_files() -> anyhow::Result<()
         machines.block(1, "ip protocol tcp")?;
         machines.put(2, "new", b"new")?;
         eventually("the second member has the file", DEADLINE, || {
-            responds(curl("http://10.0.0.2:9401/v1/files/new"), 200)?;
+            responds(machines.admin_request(2, "/v1/files/new")?, 200)?;
             ensure!(machines.status(2)?.applied_index >= machines.status(3)?.applied_index);
             Ok(())
         })?;

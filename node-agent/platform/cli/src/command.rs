@@ -19,6 +19,8 @@ pub(crate) enum Command {
     /// Exit status: 1 when no member responds; 3, without --json, when a group is down; 4, with --check, when one is
     /// degraded.
     Status(crate::status::Args),
+    /// Print a link that logs a browser in to the status page. It is valid for 5 minutes, and the login for 12 hours.
+    Login(crate::login::Args),
     /// Show, compare, change or roll back the group's configuration, or check a configuration file.
     Config(crate::config::Args),
     /// List, remove or replace members, or transfer leadership.
@@ -42,6 +44,7 @@ impl Invocation for Command {
             Self::Local(args) => Job::of(crate::local::run(args)),
             Self::Restore(args) => Job::of(crate::local::restore::command::run(args)),
             Self::Status(args) => Job::with_code(crate::status::run(args)),
+            Self::Login(args) => Job::of(crate::login::run(args)),
             Self::Config(args) => Job::with_code(crate::config::run(args, member::service::check)),
             Self::Members(args) => Job::of(crate::members::run(args)),
             Self::Backup(args) => Job::of(progress::shown(crate::backup::run(args))),

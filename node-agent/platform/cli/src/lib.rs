@@ -10,6 +10,7 @@ pub mod copy_back;
 mod help;
 pub mod listing;
 pub mod local;
+mod login;
 pub mod members;
 pub mod output;
 mod program;

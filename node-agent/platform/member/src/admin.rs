@@ -11,8 +11,8 @@ mod backup;
 pub mod body;
 mod changes;
 mod config;
-mod file_view;
 mod keys;
+mod login;
 mod membership;
 mod page;
 mod recovery;
@@ -46,13 +46,14 @@ use replication::edge::EdgeCacheReport;
 use replication::{
     Health, Identity, LogEnd, MembershipError, Node, NodeId, NodeStatus, RecentEntry, TakenBackup,
 };
+use serde_json::Value;
 use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::page::Page;
-pub use access::{Reader, ensure_token, needs_token, out_of_scope, wrong_token};
+use access::Reader;
+pub use access::{out_of_scope, wrong_token};
 pub use archived::Archived;
-pub use file_view::{FileView, ServiceFiles};
 pub use page::PageParts;
 pub use routes::{Call, Handlers};
 
@@ -152,7 +153,10 @@ pub enum Phase {
 }
 
 /// Returns the service's part of the status: an object or a list of objects, empty when nothing runs.
-pub type Detail = Arc<dyn Fn() -> serde_json::Value + Send + Sync>;
+pub type Detail = Arc<dyn Fn() -> Value + Send + Sync>;
+
+/// Returns the paths of the files whose content is not on this member's disk, sorted.
+pub type MissingFiles = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// Everything that the admin port shows or changes.
 pub struct Admin {
@@ -170,14 +174,18 @@ pub struct Admin {
     pub admin_address: String,
     /// Whether this member is a witness, which never serves clients.
     pub is_witness: bool,
+    /// Whether it runs under `quorate-agent local`, whose status page needs no login.
+    pub is_local: bool,
     /// Its Raft node.
     pub control: Arc<dyn Control>,
-    /// The service's part of the status.
+    /// See [`Started::detail`](crate::service::Started::detail).
     pub detail: Detail,
+    /// See [`Started::content`](crate::service::Started::content).
+    pub content: Detail,
     /// Why the service is not ready.
     pub lacks: Lacks,
     /// `None` when the service has no files.
-    pub files: Option<Arc<dyn ServiceFiles>>,
+    pub missing_files: Option<MissingFiles>,
     /// The service's plots and events on the status page.
     pub section: &'static crate::page::Section,
     /// What else the service adds to that page.
@@ -216,6 +224,7 @@ pub fn router(mut admin: Admin) -> Router {
     handlers.add_raw(endpoints::METRICS, metrics);
     handlers.add(endpoints::STATUS, status);
     handlers.add_raw(endpoints::RELAY, relay::relay);
+    login::register(&mut handlers);
     membership::register(&mut handlers);
     backup::register(&mut handlers);
     recovery::register(&mut handlers);
@@ -344,8 +353,11 @@ impl Admin {
     /// The body of `GET /v1/status`.
     fn status_for(&self, reader: Reader) -> MemberStatus {
         let mut status = self.status();
-        if let Some(detail) = &mut status.detail {
-            self.status_view(reader).redact(&mut detail.service_detail);
+        if let (Some(detail), Reader::Authorized) = (&mut status.detail, reader) {
+            match (&mut detail.service_detail, (self.content)()) {
+                (Value::Object(fields), Value::Object(content)) => fields.extend(content),
+                (detail, content) => *detail = content,
+            }
         }
         status
     }

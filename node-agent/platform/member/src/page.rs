@@ -78,8 +78,8 @@ impl Page {
     }
 
     /// Renders the page, with a Content Security Policy that allows only its own script and style.
-    /// `status` and `parts` hold only what the reader may see. `hides_names` leaves file names out of the log.
-    pub async fn response(&self, status: MemberStatus, parts: Parts, hides_names: bool) -> Response {
+    /// `status` holds only what the reader may see. A reader who has not logged in has no `parts`, and gets no log entries.
+    pub async fn response(&self, status: MemberStatus, parts: Option<Parts>) -> Response {
         let members = status.detail.as_ref().map_or(&[][..], |detail| &detail.members);
         let looked = self.peers.look(&*self.member, &status, members).await;
         let nonce = Uuid::new_v4().simple().to_string();
@@ -100,9 +100,8 @@ impl Page {
             log: looked.log.as_deref().map_err(String::as_str),
             history: &self.history.kept(),
             section: self.section,
-            parts: &parts,
+            parts: parts.as_ref(),
             now: Now::read(),
-            hides_names,
             version: self.version,
         };
         (headers, Html(shown.html(&nonce))).into_response()
@@ -116,11 +115,10 @@ struct PageData<'a> {
     log: Result<&'a [RecentEntry], &'a str>,
     history: &'a Recorded,
     section: &'a Section,
-    parts: &'a Parts,
+    /// `None` if the reader has not logged in.
+    parts: Option<&'a Parts>,
     now: Now,
     version: &'a str,
-    /// Whether to hide names in the log, because they may be files that the caller may not read.
-    hides_names: bool,
 }
 
 impl PageData<'_> {
@@ -152,15 +150,16 @@ impl PageData<'_> {
             let group = Group::new(status, detail, self.responses);
             group.write_verdict(page)?;
             group.write(page)?;
+            let [above, below] = self.parts.map_or([HOW_TO_LOG_IN, ""], |parts| {
+                [&parts.above_plots, &parts.below_details].map(String::as_str)
+            });
             // The script matches elements by position, so the wrappers stay when their content comes and goes.
-            write!(page, "<div>{}</div>", self.parts.above_plots)?;
+            write!(page, "<div>{above}</div>")?;
             self.history.write(page, group.other_leader().as_deref(), now)?;
-            let shows_names = !self.hides_names && (section.shows_names)(&detail.service_detail);
-            let hidden = if shows_names { &[] } else { section.private };
-            detail::write(page, section.list, &detail.service_detail, hidden, now)?;
-            write!(page, "<div>{}</div>", self.parts.below_details)?;
+            detail::write(page, section.list, &detail.service_detail, now)?;
+            write!(page, "<div>{below}</div>")?;
             self.history.events.write(page, now)?;
-            log::write(page, status, detail, self.log, shows_names, now)?;
+            log::write(page, status, detail, self.parts.map(|_| self.log), now)?;
         }
         let group = status
             .detail
@@ -222,6 +221,9 @@ impl Tone {
         }
     }
 }
+
+const HOW_TO_LOG_IN: &str = "<p class=\"card soft\">To see what clients have stored and requested, open the link that \
+                             <code>quorate-agent login</code> prints.</p>";
 
 const STYLE: &str = include_str!("page/style.css");
 const SCRIPT: &str = include_str!("page/live.js");

@@ -68,5 +68,4 @@ pub(crate) const SECTION: Section = Section {
             says: "user dropped: reads too slowly",
         },
     ],
-    ..Section::PLAIN
 };

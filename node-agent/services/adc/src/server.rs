@@ -170,7 +170,6 @@ pub fn detail(
             "deliveredLines": shown.delivered(),
             "registeredUsers": state.accounts().len(),
             "bans": state.bans().len(),
-            "topic": state.topic(),
             "keyprint": tls.map(Tls::keyprint),
         })
     })

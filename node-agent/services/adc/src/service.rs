@@ -59,12 +59,16 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
             Ok(())
         }),
         ports,
+        content: Arc::new({
+            let replica = replica.clone();
+            move || replica.local(|state| serde_json::json!({"topic": state.topic()}))
+        }),
         detail: Arc::new(move || {
             let live = live.borrow().clone();
             let tls = live.tls.clone().or_else(|| own_certificate.borrow().clone());
             let mut detail = crate::server::detail(&replica, member_address, tls.as_ref(), &shown);
             detail["hasOwnCertificate"] = (live.tls.is_none() && tls.is_some()).into();
-            public_detail(detail, replica.rules().is_err() || live.limits.registered_only)
+            detail
         }),
         probed,
         ..Started::new(
@@ -138,14 +142,6 @@ fn of(effective: &Effective) -> anyhow::Result<&AdcSettings> {
         ServiceSettings::Adc(adc) => Ok(adc),
         other => Err(anyhow!("field service.kind cannot change to {}", other.kind())),
     }
-}
-
-/// The status needs no token, so it leaves out the topic of a hub that admits only registered users.
-fn public_detail(mut detail: serde_json::Value, is_closed: bool) -> serde_json::Value {
-    if is_closed {
-        detail["topic"] = serde_json::Value::Null;
-    }
-    detail
 }
 
 /// The options that may change while the hub runs, and the file of registered users. Reads the files that they name.

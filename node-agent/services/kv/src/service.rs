@@ -71,6 +71,10 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
             let quota_bytes = limits.borrow().quota_bytes;
             kv_server::server::detail(&state, member_address, quota_bytes, &shown)
         }),
+        content: Arc::new({
+            let replica = replica.clone();
+            move || serde_json::json!({"journalTail": replica.local(kv_server::server::journal_tail)})
+        }),
         probed,
         ..Started::new((node, config), client_address, serving)
     };

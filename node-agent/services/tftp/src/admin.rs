@@ -4,11 +4,11 @@ mod boot;
 mod trash;
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use member::admin::{FileView, Handlers, Outcome, ServiceFiles};
+use member::admin::Handlers;
 use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use replication::{ProposeError, Replica};
 use tftp_core::path::FilePath;
@@ -18,8 +18,6 @@ use tftp_server::files::{
 };
 use tftp_server::requests::{Controls, Metrics};
 use tftp_server::rules::Preview;
-use tftp_server::rules::names::Resolution;
-use tftp_server::rules::names::map_file::NameRequest;
 use tftp_server::rules::template::TemplateRequest;
 
 use crate::routes::{Author, Batch, ByteStream, FileError, FileStore};
@@ -69,6 +67,15 @@ impl Adapter {
         self.register_boot(&mut handlers);
         self.register_trash(&mut handlers);
         handlers
+    }
+
+    /// See [`member::admin::MissingFiles`].
+    pub(crate) fn missing(&self) -> Vec<String> {
+        let (missing, files) = (self.files.missing(), self.files.list());
+        let files = files
+            .iter()
+            .filter(|(_, file)| missing.contains_key(&file.content));
+        files.map(|(path, _)| path.as_str().to_owned()).collect()
     }
 
     /// Reads the state on the leader, or with `accepts_stale` this member's copy.
@@ -141,65 +148,22 @@ fn put_error(error: PutError) -> FileError {
     }
 }
 
-impl ServiceFiles for Adapter {
-    fn missing(&self) -> Vec<String> {
-        let (missing, files) = (self.files.missing(), self.files.list());
-        let files = files
-            .iter()
-            .filter(|(_, file)| missing.contains_key(&file.content));
-        files.map(|(path, _)| path.as_str().to_owned()).collect()
-    }
-
-    fn view(&self, client: IpAddr) -> BoxFuture<'_, Outcome<FileView>> {
-        Box::pin(async move {
-            let rules = self.replica.await_rules().await;
-            rules.map_err(|why| FileError::Unavailable(why.to_string()))?;
-            let (naming, replica) = (self.controls.settings().naming.clone(), self.replica.clone());
-            if !naming.has_access_rules() {
-                return Ok(FileView::All);
-            }
-            Ok(FileView::Only(Box::new(move |path| {
-                // No file can have an invalid name, so there is nothing to hide.
-                let path = FilePath::try_new(path).ok();
-                path.is_none_or(|path| replica.local(|state| naming.is_public(state, &path, client)))
-            })))
-        })
-    }
-}
-
 impl FileStore for Adapter {
-    fn explain(&self, asked: NameQuery, renders: bool) -> BoxFuture<'_, NamePreview> {
+    fn explain(&self, asked: NameQuery) -> BoxFuture<'_, NamePreview> {
         Box::pin(async move {
             let naming = self.controls.settings().naming.clone();
             let mut steps = Vec::new();
             let mut note = |step: std::fmt::Arguments<'_>| steps.push(step.to_string());
-            let Preview { file, rendered } = if renders {
-                let server = asked.server.unwrap_or(Ipv4Addr::LOCALHOST.into());
-                let request = TemplateRequest {
-                    query: asked.query,
-                    user_agent: asked.user_agent,
-                    ..TemplateRequest::new(&asked.name, asked.from, Some(server))
-                };
-                let asked = (&request, asked.user.as_deref());
-                naming
-                    .preview((&self.files, &self.replica), asked, &mut note)
-                    .await
-            } else {
-                let asked = NameRequest {
-                    name: &asked.name,
-                    client: asked.from,
-                    writes: false,
-                    is_http: false,
-                };
-                let file = match self
-                    .replica
-                    .local(|state| naming.resolve(state, asked, &mut note))
-                {
-                    Resolution::File(path, _) => Some(path),
-                    Resolution::Missing(_) | Resolution::Refused => None,
-                };
-                Preview { file, rendered: None }
+            let server = asked.server.unwrap_or(Ipv4Addr::LOCALHOST.into());
+            let request = TemplateRequest {
+                query: asked.query,
+                user_agent: asked.user_agent,
+                ..TemplateRequest::new(&asked.name, asked.from, Some(server))
             };
+            let asked = (&request, asked.user.as_deref());
+            let Preview { file, rendered } = naming
+                .preview((&self.files, &self.replica), asked, &mut note)
+                .await;
             let rendered = rendered.map(|bytes| {
                 let shown = bytes.len().min(RENDERED_BYTES_MAX);
                 if shown < bytes.len() {
@@ -315,14 +279,6 @@ impl FileStore for Adapter {
             let source = self.replica.local(|state| state.origin(&path).map(str::to_owned));
             Ok((info(&path, &version, source.as_deref()), bytes))
         })
-    }
-
-    fn is_private(&self, path: &str) -> bool {
-        let is_source = |path: FilePath| {
-            self.replica
-                .local(|state| tftp_server::boot::route::is_template_source(state, path.as_str()))
-        };
-        checked(path).is_ok_and(is_source)
     }
 
     fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>> {

@@ -98,5 +98,4 @@ pub(crate) const SECTION: Section = Section {
             says: "transfer taken over from the former leader",
         },
     ],
-    ..Section::PLAIN
 };

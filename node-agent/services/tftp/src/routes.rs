@@ -1,7 +1,5 @@
 //! `/v1/files`: streams the group's files in and out. This module knows them only as a [`FileStore`], so its tests need
 //! no Raft.
-//!
-//! Without the token, a caller sees only the files that the service would serve to the caller's IP address.
 
 mod batch;
 pub(crate) mod devices;
@@ -19,15 +17,15 @@ use crate::routes::query::{author, source};
 use admin_client::endpoints;
 use admin_client::route::Route;
 use axum::body::Body;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 pub(crate) use member::admin::body::ByteStream;
 use member::admin::body::{drain, timed};
-use member::admin::{Call, Handlers, Outcome, Reader, ensure_token, needs_token};
-use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery, StoredFile};
+use member::admin::{Call, Handlers, Outcome};
+use operator_api::admin::{FileInfo, NamePreview, NameQuery, StoredFile};
 use parking_lot::Mutex;
 
 /// Small files, each with its name.
@@ -58,16 +56,12 @@ pub(crate) trait FileStore: Send + Sync + 'static {
 
     /// A file and its bytes.
     fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>>;
-    /// Whether reading this file needs the token, whatever the access rules say.
-    fn is_private(&self, _path: &str) -> bool {
-        false
-    }
     /// Returns content and its size by SHA-256. Unlike a read by name, this cannot return a newer version.
     fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>>;
     /// Removes a file. If a sync source asks (`source`), the file must have come from that source.
     fn remove(&self, path: String, source: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>>;
-    /// Says which file a client gets for a name, and why. Templates are rendered only if `renders` is set.
-    fn explain(&self, asked: NameQuery, renders: bool) -> BoxFuture<'_, NamePreview>;
+    /// Says which file a client gets for a name, and why. It renders a template.
+    fn explain(&self, asked: NameQuery) -> BoxFuture<'_, NamePreview>;
 }
 
 pub(crate) type Store = Arc<dyn FileStore>;
@@ -91,86 +85,36 @@ pub(crate) fn register(handlers: &mut Handlers, files: &Store) {
 
 /// Streams one JSON array, page by page: ten million files would not fit into memory for each caller.
 async fn list(files: Store, call: Call, _: Body) -> Outcome<Response> {
-    let (admin, reader, is_stale) = (call.admin.clone(), call.reader, call.accepts_stale());
-    // This member's access rules may be stale too.
-    if is_stale {
-        ensure_token(reader, &call.parts.headers, "a listing without a leader")?;
-    }
-    let first = files.list(is_stale.then(String::new)).await?;
-    let view = admin.view(reader).await?;
-    let is_filtered = view.is_restricted();
-    let items = stream::try_unfold((first, view, ""), move |(page, view, mut comma)| {
-        let (admin, files) = (admin.clone(), files.clone());
+    let first = files.list(call.accepts_stale().then(String::new)).await?;
+    let items = stream::try_unfold((first, ""), move |(page, mut comma)| {
+        let files = files.clone();
         async move {
             let Some(last) = page.last() else {
-                return Ok(None);
+                return io::Result::Ok(None);
             };
             let mut json = Vec::new();
-            for file in page.iter().filter(|file| view.shows(&file.path)) {
+            for file in &page {
                 json.extend_from_slice(std::mem::replace(&mut comma, ",").as_bytes());
                 serde_json::to_writer(&mut json, file)?;
             }
-            // Yield to other tasks. If access rules hide every file of a page, nothing is written to the socket, so the
-            // loop would never pause.
-            tokio::task::yield_now().await;
-            let next = files
-                .list(Some(last.path.clone()))
-                .await
-                .map_err(io::Error::other)?;
-            // The page may have files that only newer rules protect. The headers are sent, so only an aborted body can
-            // tell the caller that the list is incomplete.
-            match admin.view(reader).await {
-                Ok(view) if is_filtered || !view.is_restricted() => {
-                    Ok(Some((Bytes::from(json), (next, view, comma))))
-                }
-                _ => Err(io::Error::other("the access rules changed during the listing")),
-            }
+            let next = files.list(Some(last.path.clone())).await;
+            Ok(Some((
+                Bytes::from(json),
+                (next.map_err(io::Error::other)?, comma),
+            )))
         }
     });
     let bracket = |text| stream::iter([Ok(Bytes::from_static(text))]);
     let body = Body::from_stream(bracket(b"[").chain(items).chain(bracket(b"]")));
-    let mut response = ([(header::CONTENT_TYPE, "application/json")], body).into_response();
-    if is_filtered {
-        response
-            .headers_mut()
-            .insert(FILTERED_HEADER, HeaderValue::from_static("true"));
-    }
-    Ok(response)
+    Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 
-async fn explain(files: Store, Call { admin, reader, .. }: Call, asked: NameQuery) -> Outcome<NamePreview> {
-    let (from, is_restricted) = (asked.from, admin.view(reader).await?.is_restricted());
-    // A rendered file may hold passwords, and the rules may ask its clients for one.
-    let mut preview = files.explain(asked, !is_restricted).await;
-    if is_restricted && let Reader::Anonymous(client) = reader {
-        if from.to_canonical() != client {
-            return Err(needs_token(&format!(
-                "a query for an address other than yours ({client})"
-            )));
-        }
-        // Hide the name resolution steps: they quote the rules, and name files that the client may not read.
-        preview.explained.steps = vec![
-            "the steps of the name resolution are hidden, and no template is rendered: send the group's token to see them".to_owned(),
-        ];
-    }
-    Ok(preview)
+async fn explain(files: Store, _: Call, asked: NameQuery) -> Outcome<NamePreview> {
+    Ok(files.explain(asked).await)
 }
 
 async fn read(files: Store, call: Call, _: Body) -> Outcome<Response> {
-    let (admin, reader, path) = (&call.admin, call.reader, call.name());
-    let found = files.get(path.to_owned()).await;
-    // Check access after the read, because the rules for a name depend on which files the member has.
-    if !admin.view(reader).await?.shows(path) {
-        return Err(needs_token(
-            "the access rules deny your address this file, so reading it",
-        ));
-    }
-    if matches!(reader, Reader::Anonymous(_)) && files.is_private(path) {
-        return Err(needs_token(
-            "this is the source of a boot profile's template, so reading it",
-        ));
-    }
-    let (info, bytes) = found?;
+    let (info, bytes) = files.get(call.name().to_owned()).await?;
     Ok(content(&info.sha256, info.size, bytes))
 }
 

@@ -100,10 +100,13 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         contents: Some(Arc::new(contents::Contents(files, replica.clone()))),
         reconfigure,
         ports: tftp.http.iter().map(|_| HttpServer::PORT).collect(),
-        detail: Arc::new(move || tftp_server::tftp::transfers(&replica, &metrics, TRANSFERS_SHOWN_MAX)),
+        content: Arc::new(move || tftp_server::tftp::transfers(&replica, &metrics, TRANSFERS_SHOWN_MAX)),
         lacks,
         handlers: admin.handlers(),
-        files: Some(Arc::new(admin.clone())),
+        missing_files: Some(Arc::new({
+            let admin = admin.clone();
+            move || admin.missing()
+        })),
         probed: probes::ports,
         ..Started::new((node, live), client_address, serving)
     };

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use admin_client::route::Access::{self, Public, Rules, Token, TokenIfRules, TokenToChange};
+use admin_client::route::Access::{self, Public, Token, TokenToChange};
 use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -12,35 +12,20 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use super::tls::Encrypted;
-use super::{Admin, ErrorResponse, Outcome};
+use super::{Admin, ErrorResponse, Outcome, login};
 
 /// The caller of an admitted request.
-#[derive(Debug, Clone, Copy)]
-pub enum Reader {
-    /// The caller sent a token that permits the route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reader {
+    /// The caller has a token that permits the route. On a public route, a login is enough.
     Authorized,
-    /// The caller is identified only by its IP address.
-    Anonymous(IpAddr),
+    /// The caller may see nothing that clients have stored or requested.
+    Anonymous,
 }
 
 /// The name in the audit log of a caller that has this token, or else the group's.
 pub(super) fn who(token: Option<&AdminToken>) -> &str {
     token.map_or("the group's token", |token| &token.name)
-}
-
-/// Fails without the token, and says whether it is wrong or `what` lacks it.
-pub fn ensure_token(reader: Reader, headers: &HeaderMap, what: &str) -> Outcome<()> {
-    match headers.contains_key(header::AUTHORIZATION) {
-        _ if matches!(reader, Reader::Authorized) => Ok(()),
-        true => Err(wrong_token()),
-        false => Err(needs_token(what)),
-    }
-}
-
-/// Status 401: `what` needs a token, and the request has none.
-pub fn needs_token(what: &str) -> ErrorResponse {
-    let error = format!("{what} needs the group's token: send `Authorization: Bearer <token>`");
-    ErrorResponse::new(StatusCode::UNAUTHORIZED, error)
 }
 
 pub(super) fn client(parts: &Parts) -> IpAddr {
@@ -58,25 +43,18 @@ pub(super) async fn decide(
     if has_foreign_origin(&parts.headers) {
         return Err(forbidden("the admin port takes no requests from other web pages"));
     }
-    let (is_read_only, anonymous) = (parts.method.is_safe(), Reader::Anonymous(client(parts)));
+    let is_read_only = parts.method.is_safe();
     let token = match (access, authenticate(admin, parts).await) {
         (_, Ok(token)) => token,
-        (Public, Err(_)) => return Ok((anonymous, None)),
-        (TokenToChange(_), Err(_)) if is_read_only => return Ok((anonymous, None)),
+        (Public, Err(_)) if login::is_logged_in(admin, parts) => return Ok((Reader::Authorized, None)),
+        (Public, Err(_)) => return Ok((Reader::Anonymous, None)),
+        (TokenToChange(_), Err(_)) if is_read_only => return Ok((Reader::Anonymous, None)),
         (Token(_) | TokenToChange(_), Err(refusal)) => return Err(refusal),
-        (Rules(_), Err(_)) => return admin.await_rules().await.map(|()| (anonymous, None)),
-        (TokenIfRules(_, what), Err(_)) => {
-            admin.await_rules().await?;
-            return match admin.view(anonymous).await?.is_restricted() {
-                true => Err(needs_token(&format!("the group has access rules, so {what}"))),
-                false => Ok((anonymous, None)),
-            };
-        }
     };
     let scopes = match access {
         Public => None,
         TokenToChange(_) if is_read_only => None,
-        Rules(scopes) | TokenIfRules(scopes, _) | TokenToChange(scopes) | Token(scopes) => Some(scopes),
+        TokenToChange(scopes) | Token(scopes) => Some(scopes),
     };
     let from = client(parts).to_string();
     if let (Some(token), Some(scopes)) = (&token, scopes)
@@ -101,24 +79,20 @@ pub(super) async fn decide(
 }
 
 /// Returns the request's token, or `None` if that is the group's. Fails without a valid one.
-async fn authenticate(admin: &Admin, parts: &Parts) -> Outcome<Option<AdminToken>> {
+pub(super) async fn authenticate(admin: &Admin, parts: &Parts) -> Outcome<Option<AdminToken>> {
     let tokens = (admin.tokens)();
     if tokens.is_empty() {
         return Err(forbidden(
-            "this member accepts no changes: its configuration names no tokenFile",
+            "this member accepts no token: its configuration names no tokenFile",
         ));
     }
     let carried = bearer(&parts.headers).ok_or_else(|| {
         ErrorResponse::new(
             StatusCode::UNAUTHORIZED,
-            "changes need the group's token: send `Authorization: Bearer <token>`",
+            "this needs the group's token: pass --token-file, or send `Authorization: Bearer <token>`",
         )
     })?;
-    let needs_tls = admin
-        .config
-        .as_ref()
-        .is_some_and(|live| live.effective().config.admin_tokens_need_tls);
-    if needs_tls && parts.extensions.get::<Encrypted>().is_none() && !client(parts).is_loopback() {
+    if !admin.takes_credentials(parts) {
         base::audit::failed_login("an admin token", &client(parts).to_string());
         return Err(forbidden(
             "the token is wrong, or was sent without TLS (adminTokensNeedTls)",
@@ -145,7 +119,15 @@ async fn authenticate(admin: &Admin, parts: &Parts) -> Outcome<Option<AdminToken
 }
 
 impl Admin {
-    fn scoped_tokens(&self) -> impl Iterator<Item = AdminToken> {
+    /// Whether a token or a login may arrive over this request's connection.
+    pub(super) fn takes_credentials(&self, parts: &Parts) -> bool {
+        let needs_tls = |live: &crate::config::LiveConfig| live.effective().config.admin_tokens_need_tls;
+        parts.extensions.get::<Encrypted>().is_some()
+            || client(parts).is_loopback()
+            || !self.config.as_ref().is_some_and(needs_tls)
+    }
+
+    pub(super) fn scoped_tokens(&self) -> impl Iterator<Item = AdminToken> {
         self.config.iter().flat_map(crate::config::LiveConfig::tokens)
     }
 

@@ -6,7 +6,6 @@
 )]
 
 use std::io;
-use std::net::IpAddr;
 use std::sync::Mutex;
 
 use replication::{BackupHeader, MemberInfo};
@@ -127,29 +126,6 @@ impl server::Credentials for OneToken {
     }
 }
 
-/// The results of the first calls of [`ServiceFiles::view`]. Later calls permit all files.
-struct Views(Mutex<std::vec::IntoIter<Outcome<FileView>>>);
-
-impl ServiceFiles for Views {
-    fn view(&self, _: IpAddr) -> BoxFuture<'_, Outcome<FileView>> {
-        let next = self.0.lock().unwrap().next();
-        Box::pin(std::future::ready(next.unwrap_or(Ok(FileView::All))))
-    }
-    fn missing(&self) -> Vec<String> {
-        Vec::new()
-    }
-}
-
-/// Rules that refuse only the file `secret`.
-pub fn restricted() -> FileView {
-    FileView::Only(Box::new(|path| path != "secret"))
-}
-
-/// The error of a member whose rules are not in force.
-pub fn no_rules() -> ErrorResponse {
-    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "no rules")
-}
-
 pub const GROUP: Uuid = Uuid::from_u128(7);
 pub const TOKEN: &str = "correct-horse";
 
@@ -158,8 +134,6 @@ pub struct Setup {
     pub status: NodeStatus,
     pub token: Option<String>,
     pub admin_address: String,
-    /// The results of the first calls of [`ServiceFiles::view`]. Later calls permit all files.
-    pub views: Vec<Outcome<FileView>>,
 }
 
 impl Setup {
@@ -202,7 +176,6 @@ impl Setup {
             status,
             token,
             admin_address: own_address.to_owned(),
-            views: Vec::new(),
         }
     }
 
@@ -223,15 +196,17 @@ impl Setup {
             client_address: "127.0.0.1:6969".to_owned(),
             admin_address: self.admin_address,
             is_witness: false,
+            is_local: false,
             control: Arc::clone(&node) as Arc<dyn Control>,
-            detail: Arc::new(|| json!([{ "file": "a" }])),
+            detail: Arc::new(|| json!({"files": 1})),
+            content: Arc::new(|| json!({"transfers": [{"file": "vmlinuz"}]})),
             lacks: Arc::new(|| None),
             commit: "unknown",
             version: "0.1.0",
             discovery: Discovery::new(false),
             config: None,
             monitor: None,
-            files: Some(Arc::new(Views(Mutex::new(self.views.into_iter())))),
+            missing_files: Some(Arc::new(Vec::new)),
             section: &crate::page::Section::PLAIN,
             page_parts: None,
             handlers: Handlers::default(),

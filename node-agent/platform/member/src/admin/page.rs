@@ -11,28 +11,16 @@ use replication::{NodeStatus, RecentEntry};
 use super::{Admin, Reader};
 use crate::page::{Page, Parts};
 
-/// Renders the parts of the page that only a reader without restrictions may see.
+/// Renders the parts of the page that only a reader with a token or a login may see.
 pub type PageParts = Arc<dyn Fn() -> BoxFuture<'static, Parts> + Send + Sync>;
 
 pub(super) async fn response(page: &Page, admin: &Admin, reader: Reader) -> Response {
-    let parts = parts(admin, reader).await.unwrap_or_default();
-    let lacks_rules = admin
-        .config
-        .as_ref()
-        .is_some_and(|config| config.node().rules().is_err());
-    let is_restricted = lacks_rules || admin.status_view(reader).is_restricted();
-    page.response(admin.status_for(reader), parts, is_restricted)
-        .await
-}
-
-async fn parts(admin: &Admin, reader: Reader) -> Option<Parts> {
-    // They name files that only some clients may know of.
-    if admin.status_view(reader).is_restricted() {
-        return None;
-    }
-    let parts = admin.page_parts.as_ref()?().await;
-    // Access rules may have come into force meanwhile.
-    (!admin.status_view(reader).is_restricted()).then_some(parts)
+    let parts = match (reader, &admin.page_parts) {
+        (Reader::Anonymous, _) => None,
+        (Reader::Authorized, None) => Some(Parts::default()),
+        (Reader::Authorized, Some(parts)) => Some(parts().await),
+    };
+    page.response(admin.status_for(reader), parts).await
 }
 
 impl crate::page::Member for Admin {

@@ -17,9 +17,9 @@ pub(super) fn register(handlers: &mut Handlers) {
 async fn holdings(Call { admin, .. }: Call, (): ()) -> Outcome<Holdings> {
     let replication::LogEnd { term, leader, index } = admin.control.log_end();
     let mut missing_files = admin
-        .files
+        .missing_files
         .as_ref()
-        .map_or_else(Vec::new, |files| files.missing());
+        .map_or_else(Vec::new, |missing| missing());
     let missing_files_count = missing_files.len();
     missing_files.truncate(Holdings::MISSING_FILES_MAX);
     Ok(Holdings {

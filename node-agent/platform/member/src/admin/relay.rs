@@ -1,7 +1,7 @@
 //! `/v1/members/ADDRESS/PATH`: passes a request to another member's admin port, for a client that reaches only this one.
 //!
-//! The other member sees this machine's IP address, which access rules may trust. So only a status is relayed without
-//! the token, and it then lacks the service's part, which names files.
+//! The other member sees this machine's IP address, which it may trust. So only a status is relayed without the token, and it
+//! then lacks the service's part.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use http_body_util::BodyExt as _;
 
-use super::ensure_token;
+use super::access::authenticate;
 use super::routes::Call;
 use super::{ErrorResponse, Outcome, Reader};
 
@@ -23,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 const REQUEST_TIMEOUT: Duration = Duration::from_hours(1);
 
 pub(super) async fn relay(call: Call, body: Body) -> Outcome<Response> {
-    let (admin, reader, request) = (call.admin, call.reader, Request::from_parts(call.parts, body));
+    let (admin, parts) = (call.admin, call.parts);
     let [address, path] = <[String; 2]>::try_from(call.names).expect("the route has two parameters");
     let is_member = admin
         .control
@@ -37,17 +37,11 @@ pub(super) async fn relay(call: Call, body: Body) -> Outcome<Response> {
             "requests are relayed once, and only to members of this group",
         ));
     }
-    let response = match reader {
-        Reader::Anonymous(_) if path == "v1/status" && request.method() == Method::GET => {
-            status(&address).await
-        }
+    let response = match call.reader {
+        Reader::Anonymous if path == "v1/status" && parts.method == Method::GET => status(&address).await,
         _ => {
-            ensure_token(
-                reader,
-                request.headers(),
-                "a request that this member relays to another",
-            )?;
-            pass_on(&address, request).await
+            authenticate(&admin, &parts).await?;
+            pass_on(&address, Request::from_parts(parts, body)).await
         }
     };
     response.map_err(|error| {

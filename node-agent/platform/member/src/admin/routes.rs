@@ -30,7 +30,7 @@ pub struct Call {
     /// The member that serves it.
     pub admin: Arc<Admin>,
     /// Whether the caller has a token that permits the route.
-    pub reader: Reader,
+    pub(super) reader: Reader,
     /// That token, unless it is the group's.
     pub token: Option<AdminToken>,
     /// The parameters in the path, decoded.

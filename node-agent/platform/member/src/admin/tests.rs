@@ -78,11 +78,60 @@ async fn status_is_what_the_design_promises() {
         ("clientAddress", json!("127.0.0.1:6969")),
         ("adminAddress", json!("127.0.0.1:9401")),
         ("serving", json!(true)),
-        ("serviceDetail", json!([{ "file": "a" }])),
+        ("serviceDetail", json!({"files": 1})),
     ] {
         assert_eq!(body[field], value, "{field}");
     }
     assert_eq!(body["members"][0]["nodeId"], 1, "sorted by node id");
+}
+
+#[tokio::test]
+async fn page_and_status_name_a_file_only_after_a_login_which_permits_nothing_else() {
+    // The page queries the other members, so give it none.
+    let member = member_with(true, Some(TOKEN), |status| status.members.clear());
+    let (_, link) = member.change("POST", "/v1/login-link", "").await;
+    let link = link.as_str().unwrap();
+    assert_eq!(member.get(&format!("{link}0")).await.0, StatusCode::FORBIDDEN);
+    let (status, headers, _) = member.send(Request::get(link).body(Body::empty()).unwrap()).await;
+    assert_eq!(status, StatusCode::SEE_OTHER);
+    let cookie = headers[header::SET_COOKIE]
+        .to_str()
+        .unwrap()
+        .split(';')
+        .next()
+        .unwrap();
+    let with_cookie = |path| {
+        let request = Request::get(path).header(header::COOKIE, format!("other=1; {cookie}"));
+        member.send(request.body(Body::empty()).unwrap())
+    };
+    for path in ["/", "/v1/status"] {
+        assert!(!member.get(path).await.1.contains("vmlinuz"), "{path}");
+        assert!(with_cookie(path).await.2.contains("vmlinuz"), "{path}");
+    }
+    assert_eq!(with_cookie("/v1/recovery").await.0, StatusCode::UNAUTHORIZED);
+}
+
+#[tokio::test]
+async fn local_group_needs_no_login_on_loopback_under_a_name_of_loopback() {
+    let mut admin = Setup::new(true, "127.0.0.1:9401", "127.0.0.1:9402").admin().0;
+    admin.is_local = true;
+    let member = Member {
+        router: router(admin),
+        ..leader()
+    };
+    for (from, host, is_shown) in [
+        ("127.0.0.1:1", "localhost:9401", true),
+        ("[::1]:1", "[::1]:9401", true),
+        ("127.0.0.1:1", "rebound.example:9401", false),
+        ("192.0.2.7:1", "127.0.0.1:9401", false),
+    ] {
+        let from = axum::extract::ConnectInfo(from.parse::<std::net::SocketAddr>().unwrap());
+        let request = Request::get("/v1/status")
+            .header(header::HOST, host)
+            .extension(from);
+        let (.., body) = member.send(request.body(Body::empty()).unwrap()).await;
+        assert_eq!(body.contains("vmlinuz"), is_shown, "{from:?} {host}");
+    }
 }
 
 #[tokio::test]
@@ -232,7 +281,7 @@ async fn metrics_are_prometheus_text() {
 }
 
 #[tokio::test]
-async fn changes_need_the_token_and_reads_do_not() {
+async fn changes_need_the_token_and_the_status_does_not() {
     let changes = [
         ("POST", "/v1/membership/initialize"),
         ("POST", "/v1/membership/add-learner"),

@@ -28,15 +28,8 @@ struct Cell {
     is_number: bool,
 }
 
-/// Renders the service-specific section of the status page, if the service reports any details. Fields in `hidden` are
-/// left out.
-pub(super) fn write(
-    page: &mut String,
-    title: &str,
-    detail: &Value,
-    hidden: &[&str],
-    now: Now,
-) -> fmt::Result {
+/// Renders the service-specific section of the status page, if the service reports any details.
+pub(super) fn write(page: &mut String, title: &str, detail: &Value, now: Now) -> fmt::Result {
     page.write_str("<section id=\"service\">")?;
     match detail {
         Value::Null => {}
@@ -51,7 +44,7 @@ pub(super) fn write(
                 }
                 page.write_str("</dl>\n")?;
             }
-            for (name, value) in fields.iter().filter(|(name, _)| !hidden.contains(&name.as_str())) {
+            for (name, value) in fields {
                 if let Value::Array(rows) = value {
                     write_table(page, &words(name), rows, now)?;
                 }

@@ -14,8 +14,7 @@ pub(super) fn write(
     page: &mut String,
     status: &MemberStatus,
     detail: &MemberDetail,
-    entries: Result<&[RecentEntry], &str>,
-    shows_names: bool,
+    entries: Option<Result<&[RecentEntry], &str>>,
     now: Now,
 ) -> fmt::Result {
     let id = status
@@ -36,11 +35,12 @@ pub(super) fn write(
     }
     page.write_str("</dl>\n")?;
     match entries {
-        Ok([]) => {
+        None => {}
+        Some(Ok([])) => {
             page.write_str("<p class=\"card soft\">This member holds no log entries yet.</p>")?;
         }
-        Ok(entries) => write_entries(page, status, entries, shows_names, now)?,
-        Err(error) => {
+        Some(Ok(entries)) => write_entries(page, status, entries, now)?,
+        Some(Err(error)) => {
             write!(
                 page,
                 "<p class=\"card bad\">The log cannot be read: {}</p>",
@@ -51,13 +51,7 @@ pub(super) fn write(
     page.write_str("</section>\n")
 }
 
-fn write_entries(
-    page: &mut String,
-    status: &MemberStatus,
-    entries: &[RecentEntry],
-    shows_names: bool,
-    now: Now,
-) -> fmt::Result {
+fn write_entries(page: &mut String, status: &MemberStatus, entries: &[RecentEntry], now: Now) -> fmt::Result {
     page.write_str(
         "<div class=\"card scroll\" tabindex=\"0\"><table>\n<thead><tr><th class=\"number\">entry</th><th class=\"number\">term</th>\
          <th>when</th><th>what</th></tr></thead>\n<tbody>\n",
@@ -66,8 +60,7 @@ fn write_entries(
         let age = |unix_ms| ago(Duration::from_millis(now.unix_ms.saturating_sub(unix_ms)));
         let names = match entry.words.names.as_str() {
             "" => String::new(),
-            names if shows_names => format!(" <b>{}</b>", Text(names)),
-            _ => " <span class=\"soft\">(names are hidden without a token)</span>".to_owned(),
+            names => format!(" <b>{}</b>", Text(names)),
         };
         let open = match entry.index > status.commit_index {
             true => " <span class=\"soft\">(not committed yet)</span>",

@@ -1,7 +1,5 @@
 //! A service's part of the status page: which metrics are plotted, and which counters produce an event when they increase.
 
-use serde_json::Value;
-
 use super::measures::{Measure, Source};
 use super::text::Unit;
 
@@ -13,10 +11,6 @@ pub struct Section {
     pub measures: &'static [Measure],
     /// Its events.
     pub counted: &'static [Counted],
-    /// Whether a service with these status details lets every reader see the names in its log.
-    pub shows_names: fn(&Value) -> bool,
-    /// The fields of its details that are left out when names are not shown.
-    pub private: &'static [&'static str],
 }
 
 impl Section {
@@ -25,8 +19,6 @@ impl Section {
         list: "Service",
         measures: &[],
         counted: &[],
-        shows_names: |_| true,
-        private: &[],
     };
 }
 

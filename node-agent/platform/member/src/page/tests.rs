@@ -44,8 +44,6 @@ pub(super) const STORE: Section = Section {
             "offline write queued until there is a quorum",
         ),
     ],
-    shows_names: |detail| detail["access"]["tokens"].is_null(),
-    private: &["journalTail"],
 };
 
 const EVIL: &str = "<script>alert('x')</script>\"&\u{202e}";
@@ -124,13 +122,12 @@ fn html_with(status: &MemberStatus, responses: &BTreeMap<NodeId, PeerStatus>, lo
     let history = History::new(section);
     let shown = PageData {
         section,
-        parts: &Parts::default(),
+        parts: Some(&Parts::default()),
         version: "0.1.0",
         status,
         responses,
         log: Ok(log),
         history: &history.kept(),
-        hides_names: false,
         now: Now {
             uptime: Duration::from_secs(1000),
             unix_ms: 1_766_181_784_000,
@@ -242,21 +239,13 @@ fn member_without_a_group_has_a_page() {
 }
 
 #[test]
-fn store_is_told_in_sizes_and_hides_names_that_need_a_token() {
-    let detail = |tokens| {
-        json!({
-            "bytes": 64 << 20, "quotaBytes": 256 << 20, "keys": 12345, "outboxAlarm": null,
-            "access": { "tokens": tokens, "tls": false },
-            "journalTail": [{ "journal": "diary", "entry": 1, "unixMs": 1_766_181_604_000_u64, "says": "dear" }],
-        })
-    };
-    let log = vec![entry(1, "put", "greeting")];
-    let page = |tokens: Option<u64>| {
-        let mut store = status(detail(tokens));
-        store.service = ServiceKind::Kv;
-        html_with(&store, &BTreeMap::new(), &log)
-    };
-    let (open, guarded) = (page(None), page(Some(2)));
+fn store_is_told_in_sizes_with_its_journals_and_keys() {
+    let mut store = status(json!({
+        "bytes": 64 << 20, "quotaBytes": 256 << 20, "keys": 12345, "outboxAlarm": null,
+        "journalTail": [{ "journal": "diary", "entry": 1, "unixMs": 1_766_181_604_000_u64, "says": "dear" }],
+    }));
+    store.service = ServiceKind::Kv;
+    let open = html_with(&store, &BTreeMap::new(), &[entry(1, "put", "greeting")]);
     for part in [
         "<dt>used</dt><dd>64 MiB of 256 MiB ",
         "<dt>keys</dt><dd>12,345</dd>",
@@ -268,10 +257,5 @@ fn store_is_told_in_sizes_and_hides_names_that_need_a_token() {
     assert!(
         !open.contains("outbox alarm"),
         "what is absent is not shown: {open}"
-    );
-    assert!(guarded.contains("put <span"), "{guarded}");
-    assert!(
-        !guarded.contains("greeting") && !guarded.contains("dear"),
-        "{guarded}"
     );
 }

@@ -16,7 +16,7 @@ use replication::{Candidacy, Node, NodeOptions, Replica, ServeError, Shutdown, S
 use tokio::sync::{oneshot, watch};
 
 use super::agent;
-use crate::admin::{Detail, Handlers, PageParts, ServiceFiles};
+use crate::admin::{Detail, Handlers, MissingFiles, PageParts};
 use crate::config::machine::Cache;
 use crate::config::{Effective, LiveConfig, Reconfigure, Setup};
 use crate::health::{ClientPorts, Lacks, PortsOf};
@@ -136,13 +136,15 @@ pub struct Started {
     pub client_address: String,
     /// The ports that `serving` opens whether or not the member leads, by their names in the member's health.
     pub ports: Vec<&'static str>,
-    /// What the service adds to the status.
+    /// What the service adds to the status for anyone: numbers and settings, but nothing that a client has stored or requested.
     pub detail: Detail,
+    /// What a token or a login adds to that: further fields, or a list in its place.
+    pub content: Detail,
     /// Says what is missing before this member counts as ready; returns `None` when nothing is.
     pub lacks: Lacks,
     /// `None` when the service has no files.
-    pub files: Option<Arc<dyn ServiceFiles>>,
-    /// What the service adds to the status page, besides its detail.
+    pub missing_files: Option<MissingFiles>,
+    /// What the service adds to the status page of a reader who has logged in, besides its content.
     pub page_parts: Option<PageParts>,
     /// The client ports that members probe.
     pub probed: PortsOf,
@@ -168,8 +170,9 @@ impl Started {
             client_address: client_address.to_string(),
             ports: Vec::new(),
             detail: Arc::new(|| serde_json::json!({})),
+            content: Arc::new(|| serde_json::json!({})),
             lacks: Arc::new(|| None),
-            files: None,
+            missing_files: None,
             page_parts: None,
             probed: |_| ClientPorts::default(),
             contents: None,

@@ -25,7 +25,7 @@ pub use crate::cache::{KvCacheLink, KvCacheOptions};
 pub use crate::requests::LiveSettings;
 pub use crate::requests::access::load_tokens;
 pub use crate::requests::metrics::Metrics;
-pub use crate::requests::status::{StatusHandle, alarm_at, detail};
+pub use crate::requests::status::{StatusHandle, alarm_at, detail, journal_tail};
 use layers::Layers;
 use listener::ClientConnection;
 pub use net::front::MEMBER_PORT;

@@ -1,5 +1,4 @@
-//! Connects the inventory of devices and profiles to the admin API (`/v1/boot`). Variables may be secrets, so only a
-//! token reads them.
+//! Connects the inventory of devices and profiles to the admin API (`/v1/boot`).
 
 mod declared;
 mod input;
@@ -11,7 +10,7 @@ use std::net::Ipv4Addr;
 
 use admin_client::endpoints;
 use bytes::Bytes;
-use member::admin::{Call, ErrorResponse, Handlers, Outcome, Reader, StatusCode};
+use member::admin::{Call, ErrorResponse, Handlers, Outcome, StatusCode};
 use operator_api::admin::boot::{
     BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited,
     EditsOnTerms, Marked, OnTerms, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary,
@@ -214,8 +213,7 @@ impl Adapter {
                 .map(|entry| stages.device(inventory, entry))
                 .collect()
         };
-        let devices = self.read(call.accepts_stale(), page).await?.into_iter();
-        Ok(devices.map(|device| shown(device, call.reader)).collect())
+        self.read(call.accepts_stale(), page).await
     }
 
     /// At most `limit` boot devices from this member's state, for the status page: failed ones, pending installations, and
@@ -234,7 +232,7 @@ impl Adapter {
         let found = self.read(call.accepts_stale(), find).await?;
         let device = found.ok_or_else(|| missing("device", call.name()))?;
         let problem = self.problem(&name, None).await;
-        Ok(shown(BootDevice { problem, ..device }, call.reader))
+        Ok(BootDevice { problem, ..device })
     }
 
     async fn edit(self, _: Call, request: EditsOnTerms) -> Result<Vec<DeviceEdited>, FileError> {
@@ -338,13 +336,7 @@ impl Adapter {
             Some(Marked::new(profile, state.inventory().installs(&name)))
         };
         let found = self.read(call.accepts_stale(), find).await?;
-        let mut marked = found.ok_or_else(|| missing("profile", call.name()))?;
-        if matches!(call.reader, Reader::Anonymous(_))
-            && tftp_server::boot::script::is_template(&marked.profile.cmdline)
-        {
-            "(needs the token)".clone_into(&mut marked.profile.cmdline);
-        }
-        Ok(marked)
+        found.ok_or_else(|| missing("profile", call.name()))
     }
 
     async fn put_profile(self, call: Call, marked: Marked<BootProfile>) -> Result<ProfileStored, FileError> {
@@ -389,16 +381,6 @@ impl Adapter {
         self.change(Change::Declare(Declared::ReleaseProfile(name)))
             .await
             .map(drop)
-    }
-}
-
-fn shown(device: BootDevice, reader: Reader) -> BootDevice {
-    let has_token = matches!(reader, Reader::Authorized);
-    BootDevice {
-        variables: device.variables.filter(|_| has_token),
-        // Its digest covers the variables.
-        declaration: device.declaration.filter(|_| has_token),
-        ..device
     }
 }
 

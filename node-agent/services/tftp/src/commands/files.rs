@@ -241,22 +241,19 @@ fn any_bytes() -> impl TypedValueParser<Value = String> {
     OsStringValueParser::new().map(|name| base::bytes::escape(name.as_encoded_bytes()).into_owned())
 }
 
-/// Lists the files whose names start with `prefix`. Also returns whether access rules may have hidden some.
-pub(crate) async fn with_prefix(leader: &Leader, prefix: &str) -> anyhow::Result<(Vec<FileInfo>, bool)> {
-    let (mut files, is_filtered) = leader
+/// Lists the files whose names start with `prefix`.
+pub(crate) async fn with_prefix(leader: &Leader, prefix: &str) -> anyhow::Result<Vec<FileInfo>> {
+    let mut files = leader
         .ask(|client, _| async move { client.files().await })
         .await?;
     files.retain(|file| file.path.starts_with(prefix));
-    Ok((files, is_filtered))
+    Ok(files)
 }
 
 /// Returns the output of `files ls`.
 async fn list(leader: &Leader, prefix: &str, json: bool) -> anyhow::Result<String> {
     let leader = &listing::source(leader, ServiceKind::Tftp).await?;
-    let (files, is_filtered) = with_prefix(leader, prefix).await?;
-    if is_filtered {
-        writeln!(output::stderr(), "quorate-agent: {FILTERED}")?;
-    }
+    let files = with_prefix(leader, prefix).await?;
     Ok(if json {
         listing::json(&files, leader.is_stale())?
     } else {
@@ -473,9 +470,6 @@ fn render(files: &[FileInfo]) -> String {
         .collect();
     table::render(["NAME", "BYTES", "VERSION", "SHA256", "SOURCE"], &rows)
 }
-
-/// The hint for the user when access rules may have hidden files from a listing.
-const FILTERED: &str = "access rules may hide files from you, because your token is missing or not valid: pass the group's token with --token-file";
 
 /// Buffer size for reading a local file.
 const CHUNK_BYTES: usize = 256 << 10;

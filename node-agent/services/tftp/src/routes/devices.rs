@@ -9,7 +9,6 @@ use operator_api::admin::devices::{Devices, DevicesQuery};
 /// Returns the history of the devices that a query selects.
 pub(crate) type DeviceHistory = Arc<dyn Fn(&DevicesQuery) -> Devices + Send + Sync>;
 
-/// The history names files that only some clients may know of, so check the reader first.
 pub(crate) async fn read(history: DeviceHistory, query: DevicesQuery) -> Outcome<Devices> {
     let listed = base::blocking(move || history(&query)).await;
     listed.map_err(|error| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))

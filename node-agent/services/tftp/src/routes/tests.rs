@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::Router;
 use axum::http::{HeaderMap, Request};
 use futures::TryStreamExt;
-use member::admin::FileView;
-use member::admin::fake::{Setup, TOKEN, no_rules, restricted};
+use member::admin::fake::{Setup, TOKEN};
 use operator_api::admin::NameExplained;
 use serde_json::{Value, json};
 use tower::ServiceExt;
@@ -92,7 +91,7 @@ impl FileStore for OneFile {
             Ok((info(&path, size), stream::iter([Ok(content)]).boxed()))
         })
     }
-    fn explain(&self, asked: NameQuery, _renders: bool) -> BoxFuture<'_, NamePreview> {
+    fn explain(&self, asked: NameQuery) -> BoxFuture<'_, NamePreview> {
         Box::pin(std::future::ready(NamePreview {
             explained: NameExplained {
                 steps: vec![format!("{} asks for `{}`", asked.from, asked.name)],
@@ -139,16 +138,20 @@ struct Member {
     router: Router,
 }
 
-fn member(leads: bool, views: Vec<Outcome<FileView>>) -> Member {
-    let mut setup = Setup::new(leads, "127.0.0.1:9401", "127.0.0.1:9402");
-    setup.views = views;
+fn member(leads: bool) -> Member {
+    let setup = Setup::new(leads, "127.0.0.1:9401", "127.0.0.1:9402");
     Member {
         router: router(setup, 0),
     }
 }
 
 fn leader() -> Member {
-    member(true, Vec::new())
+    member(true)
+}
+
+fn with_token(path: &str) -> Request<Body> {
+    let request = Request::get(path).header("authorization", format!("Bearer {TOKEN}"));
+    request.body(Body::empty()).unwrap()
 }
 
 impl Member {
@@ -164,7 +167,7 @@ impl Member {
     }
 
     async fn get(&self, path: &str) -> (StatusCode, String) {
-        let (status, _, body) = self.send(Request::get(path).body(Body::empty()).unwrap()).await;
+        let (status, _, body) = self.send(with_token(path)).await;
         (status, body)
     }
 
@@ -188,9 +191,7 @@ async fn files_are_stored_read_listed_and_removed() {
         (status, &stored["path"], &stored["size"]),
         (StatusCode::OK, &json!("boot/a b"), &json!(3))
     );
-    let (status, headers, body) = member
-        .send(Request::get("/v1/files/boot/a%20b").body(Body::empty()).unwrap())
-        .await;
+    let (status, headers, body) = member.send(with_token("/v1/files/boot/a%20b")).await;
     assert_eq!((status, body.as_str()), (StatusCode::OK, "abc"));
     assert_eq!(headers["content-length"], "3");
     assert_eq!(headers["etag"], format!("\"{}\"", "ab".repeat(32)));
@@ -230,7 +231,7 @@ async fn broken_body_stores_nothing() {
 
 #[tokio::test]
 async fn refused_body_is_drained_so_that_the_client_sees_the_response() {
-    for (asked, token) in [(leader(), "wrong"), (member(false, Vec::new()), TOKEN)] {
+    for (asked, token) in [(leader(), "wrong"), (member(false), TOKEN)] {
         let read = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&read);
         let chunks = stream::iter(0..5).map(move |_| {
@@ -245,43 +246,8 @@ async fn refused_body_is_drained_so_that_the_client_sees_the_response() {
 }
 
 #[tokio::test]
-async fn request_that_loses_the_rules_after_its_admission_gets_503() {
-    for path in [
-        "/v1/files",
-        "/v1/files/a",
-        "/v1/names?name=a&from=192.0.2.7",
-        "/v1/boot/devices",
-    ] {
-        let (status, _) = member(true, vec![Err(no_rules())]).get(path).await;
-        assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "{path}");
-    }
-}
-
-#[tokio::test]
-async fn listing_is_aborted_when_its_headers_no_longer_hold() {
-    for (first, next, is_complete) in [
-        (FileView::All, Ok(restricted()), false),
-        (FileView::All, Err(no_rules()), false),
-        (restricted(), Err(no_rules()), false),
-        (restricted(), Ok(restricted()), true),
-        (restricted(), Ok(FileView::All), true),
-    ] {
-        let request = Request::get("/v1/files").body(Body::empty()).unwrap();
-        let response = member(true, vec![Ok(first), next])
-            .router
-            .oneshot(request)
-            .await
-            .unwrap();
-        assert_eq!(
-            axum::body::to_bytes(response.into_body(), 1 << 20).await.is_ok(),
-            is_complete
-        );
-    }
-}
-
-#[tokio::test]
 async fn follower_names_the_leader_of_the_files() {
-    let follower = member(false, Vec::new());
+    let follower = member(false);
     for method in ["PUT", "GET", "DELETE"] {
         let (status, body) = follower.change(method, "/v1/files/a", "").await;
         assert_eq!(status, StatusCode::MISDIRECTED_REQUEST, "{method}");

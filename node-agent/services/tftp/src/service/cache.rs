@@ -67,7 +67,7 @@ pub(super) fn beside(
         }
     })?;
     let (following, shown, watched) = (cache.clone(), cache.clone(), cache.clone());
-    let (served, transfers) = (started.serving, started.detail);
+    let (served, transfers) = (started.serving, started.content);
     Ok(Started {
         upstream: Some((upstream, Arc::new(move || watched.stall()))),
         serving: Box::pin(async move {
@@ -76,20 +76,20 @@ pub(super) fn beside(
                 never = following.run() => match never {},
             }
         }),
-        detail: Arc::new(move || detail(&shown.progress(), &transfers())),
+        detail: Arc::new(move || detail(&shown.progress())),
+        content: Arc::new(move || json!({"transfers": transfers()})),
         lacks: Arc::new(move || cache.not_ready()),
         ..started
     })
 }
 
-/// The cache's synchronization status and running transfers, for the status page.
-fn detail(progress: &FileCacheStatus, transfers: &Value) -> Value {
+/// The cache's synchronization status, for the status page.
+fn detail(progress: &FileCacheStatus) -> Value {
     json!({
         "newsOfTheGroup": machine::news(progress.trouble.as_ref()),
         "files": progress.files,
         "filesBytes": progress.bytes,
         "lacksBytes": progress.lacks,
         "filesWithoutRoom": progress.left_out,
-        "transfers": transfers,
     })
 }

@@ -108,9 +108,6 @@ pub fn detail(
 ) -> serde_json::Value {
     let (outbox, outbox_bytes, alarm) = status.outbox();
     let access = status.authenticator().map(Authenticator::describe);
-    // The admin port requires no client token, so journal entries are shown only if the store has no tokens.
-    let is_public =
-        replica.rules().is_ok() && access.as_ref().is_some_and(|access| access["tokens"].is_null());
     replica.local(|state| {
         serde_json::json!({
             "memberAddress": member_address.to_string(),
@@ -122,7 +119,6 @@ pub fn detail(
             )),
             "leases": state.leases(),
             "journals": state.journals(),
-            "journalTail": is_public.then(|| journal_tail(state)),
             "revision": state.revision(),
             "sessions": state.sessions(),
             "outbox": outbox,
@@ -135,7 +131,8 @@ pub fn detail(
 }
 
 /// The newest entries of all journals.
-fn journal_tail(state: &KvState) -> Vec<serde_json::Value> {
+#[must_use]
+pub fn journal_tail(state: &KvState) -> Vec<serde_json::Value> {
     let rows = state.journal_tail(TAIL_ENTRIES).into_iter();
     rows.map(|(name, number, entry)| {
         let text = String::from_utf8_lossy(entry.value.as_ref());

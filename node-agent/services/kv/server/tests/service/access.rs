@@ -245,15 +245,6 @@ async fn tokens_are_asked_for_at_every_member_and_changed_ones_count() {
         );
     }
 
-    // The status needs no token, so it must not show journal entries.
-    let noted = ask(0, "POST", "/v1/journal/diary", OPS, "dear").await;
-    assert_eq!(noted.status, 200, "{noted:?}");
-    let status = group.detail(0);
-    assert_eq!(
-        (&status["journals"], &status["journalTail"]),
-        (&1.into(), &Value::Null)
-    );
-
     // If the file cannot be read, the former tokens stay in force.
     fs::write(file(group.directory()), "{").unwrap();
     assert_eq!(ask(0, "GET", "/v1/kv/other", OPS, "").await.status, 200);

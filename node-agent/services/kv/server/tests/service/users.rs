@@ -98,7 +98,6 @@ async fn permissions_hold_on_the_native_api_and_on_an_edge_cache() {
         assert_eq!(status(2, method, path).await, expected, "{path}");
     }
     assert_eq!(group.ask(1, "GET", "/v1/kv/one", "").await.status, 401);
-    assert_eq!(group.detail(1)["journalTail"], Value::Null);
 
     eventually("the cache knows the user", async || {
         status(cache, "GET", "kv/app/x?consistent=false").await == 200

@@ -99,7 +99,7 @@ pub fn attached_names(state: &TftpState, path: &str) -> Vec<String> {
 /// Whether this stored file may be the source of a profile's template, which only an administrator may read. Any file that
 /// was uploaded for a profile may be one, until the profile's record or its stored script uses it.
 #[must_use]
-pub fn is_template_source(state: &TftpState, path: &str) -> bool {
+pub(crate) fn is_template_source(state: &TftpState, path: &str) -> bool {
     in_profile(state, path).is_some_and(|(name, profile, file)| {
         match profile.filter(|profile| profile.stored_files().any(|own| own == file)) {
             Some(profile) => profile.sources().any(|own| own == file),

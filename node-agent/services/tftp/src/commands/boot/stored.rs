@@ -19,13 +19,9 @@ pub(crate) struct BootFiles {
 
 impl BootFiles {
     pub(crate) async fn read(leader: Leader) -> anyhow::Result<Self> {
-        let (files, is_filtered) = leader
+        let files = leader
             .ask(|client, _| async move { client.files().await })
             .await?;
-        ensure!(
-            !is_filtered,
-            "boot profiles need the group's token: pass it with --token-file"
-        );
         let files = files
             .into_iter()
             .filter(|file| file.path.starts_with(tftp_server::boot::ROOT));

@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use base::atomic::{FileMode, Fsync, StagedFile};
 use operator_api::admin::FileInfo;
 
-use super::{FILTERED, get_into_file, with_prefix};
+use super::{get_into_file, with_prefix};
 
 /// The size of the name in a tar header.
 const HEADER_NAME_BYTES: usize = 100;
@@ -42,9 +42,8 @@ impl Exported {
 /// Downloads the files whose names start with `prefix` to `target`. Each file is consistent, but the set is not a
 /// snapshot. A file that is removed during the export is an error.
 pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyhow::Result<Exported> {
-    let (mut files, is_filtered) = with_prefix(leader, prefix).await?;
+    let mut files = with_prefix(leader, prefix).await?;
     base::progress::expect(files.iter().map(|file| file.size).sum());
-    ensure!(!is_filtered, "nothing is exported, because {FILTERED}");
     ensure!(
         !files.is_empty(),
         "the group has no file with the prefix `{prefix}`"

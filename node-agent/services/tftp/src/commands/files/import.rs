@@ -80,7 +80,7 @@ pub(super) async fn import_into(
     (source, is_forced): (Option<&'static str>, bool),
 ) -> anyhow::Result<Imported> {
     let known = leader
-        .ask(|client, _| async move { Ok(client.files().await?.0) })
+        .ask(|client, _| async move { client.files().await })
         .await
         .context("listing the group's files")?;
     let known: BTreeMap<String, FileInfo> = known.into_iter().map(|file| (file.path.clone(), file)).collect();

@@ -4,7 +4,7 @@ use admin_client::ClientError;
 use admin_client::leader::Leader;
 use anyhow::{bail, ensure};
 
-use super::{FILTERED, remove, with_prefix};
+use super::{remove, with_prefix};
 
 /// Removes the files `names`. A missing file is an error, but does not keep the others from being removed.
 pub(super) async fn remove_named(leader: &Leader, names: &[String]) -> anyhow::Result<()> {
@@ -24,8 +24,7 @@ pub(super) async fn remove_named(leader: &Leader, names: &[String]) -> anyhow::R
 
 /// Removes the files whose names start with `prefix`, and returns their number.
 pub(super) async fn remove_prefix(leader: &Leader, prefix: &str) -> anyhow::Result<usize> {
-    let (files, is_filtered) = with_prefix(leader, prefix).await?;
-    ensure!(!is_filtered, "nothing is removed, because {FILTERED}");
+    let files = with_prefix(leader, prefix).await?;
     ensure!(
         !files.is_empty(),
         "the group has no file with the prefix `{prefix}`"

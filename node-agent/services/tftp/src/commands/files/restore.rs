@@ -16,7 +16,7 @@ use tftp_core::state::TftpState;
 use tftp_server::files::ImportedFile;
 
 use super::import::batch::send_together;
-use super::{FILTERED, remove, store, warn, with_prefix};
+use super::{remove, store, warn, with_prefix};
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct RestoreArgs {
@@ -122,8 +122,7 @@ async fn plan(leader: &Leader, args: &CopyArgs, part: &Part) -> anyhow::Result<P
     let mut plan = Plan::from_iter(
         archived_files(part)?.map(|(path, hash)| (path.to_owned(), (Action::Create, Some(hash)))),
     );
-    let (files, is_filtered) = with_prefix(leader, args.names.prefix()).await?;
-    ensure!(!is_filtered, "nothing is restored, because {FILTERED}");
+    let files = with_prefix(leader, args.names.prefix()).await?;
     for file in files.into_iter().filter(|file| args.names.matches(&file.path)) {
         let former = plan.remove(&file.path).and_then(|(_, hash)| hash);
         let action = match file.source {

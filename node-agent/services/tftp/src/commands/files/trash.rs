@@ -123,7 +123,7 @@ async fn undelete(leader: &Leader, filter: &Filter) -> anyhow::Result<String> {
     let mut versions = list(leader, filter).await?;
     if filter.name.is_none() && filter.since.is_none() && filter.id.is_none() {
         // A prefix alone undoes `files rm --prefix`. It must not roll back the files that are still there.
-        let (current, _) = super::with_prefix(leader, filter.prefix.as_deref().unwrap_or_default()).await?;
+        let current = super::with_prefix(leader, filter.prefix.as_deref().unwrap_or_default()).await?;
         versions.retain(|old| current.binary_search_by(|file| file.path.cmp(&old.path)).is_err());
     }
     if filter.name.is_none() && filter.id.is_none() {

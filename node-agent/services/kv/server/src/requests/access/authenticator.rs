@@ -468,8 +468,7 @@ impl Authenticator {
         let tokens = match copy.as_ref().map(|copy| copy.as_ref().map(|copy| &copy.tokens)) {
             None | Some(Some(GroupTokens::Open)) => own,
             Some(Some(GroupTokens::Listed(table))) => Some(table.count()),
-            // Report a count of 0, not `None`. `None` means that the store needs no tokens, and the status page would
-            // then show journal entries.
+            // `None` would mean that the store needs no tokens.
             Some(Some(GroupTokens::Unlisted) | None) => own.or(Some(0)),
         };
         serde_json::json!({

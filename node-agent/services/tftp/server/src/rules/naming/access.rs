@@ -1,15 +1,11 @@
-//! Read access control beyond single requests: write-only prefixes, the admin port and edge caches.
+//! Read access control beyond single requests: write-only prefixes and edge caches.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use tftp_core::path::FilePath;
-use tftp_core::state::TftpState;
 
 use super::Naming;
 use crate::files::{Files, Sharing};
-use crate::rules::names::Resolution;
-use crate::rules::names::map_file::NameRequest;
 
 impl Naming {
     /// Hides the files under write-only upload prefixes from all clients. `uploads` yields each upload rule's prefix
@@ -32,36 +28,12 @@ impl Naming {
         }) || self.guards_of(path).any(|guard| guard.is_write_only(path))
     }
 
-    /// Whether any rule can keep a client from a file. If not, all files are [public](Self::is_public).
-    #[must_use]
-    pub fn has_access_rules(&self) -> bool {
+    /// Whether any rule can keep a client from a file.
+    fn has_access_rules(&self) -> bool {
         self.map_file.is_some()
             || self.names.restrict()
             || !self.write_only.is_empty()
             || !self.guards.is_empty()
-    }
-
-    /// Whether `path` is unrestricted for `client`: a request for it yields either exactly that file, unmodified, or a
-    /// plain "not found".
-    #[must_use]
-    pub fn is_public(&self, state: &TftpState, path: &FilePath, client: IpAddr) -> bool {
-        let leads_to_itself = |name: &str| {
-            let asked = NameRequest {
-                name,
-                client,
-                writes: false,
-                is_http: false,
-            };
-            match self.resolve(state, asked, &mut |_| {}) {
-                Resolution::File(file, terms) => file == *path && terms.tables.is_none(),
-                Resolution::Missing(first) => first.as_ref() == Some(path),
-                Resolution::Refused => false,
-            }
-        };
-        // A map file sees names as sent, so check both forms: HTTP has a leading slash, and TFTP usually has none.
-        !self.has_access_rules()
-            || leads_to_itself(path.as_str())
-                && (self.map_file.is_none() || leads_to_itself(&format!("/{path}")))
     }
 
     /// Withholds from edge caches the files that they must not serve. Call this before `files` serves peers or connects
@@ -83,9 +55,12 @@ impl Naming {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use super::super::tests::{resolved, rule, state};
     use super::*;
-    use crate::rules::names::{Action, Login, NameRule, Names};
+    use crate::rules::names::map_file::NameRequest;
+    use crate::rules::names::{Action, Login, NameRule, Names, Resolution};
     use crate::rules::{UploadRule, Uploads};
 
     const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
@@ -258,25 +233,5 @@ mod tests {
                 "{case}"
             );
         }
-    }
-
-    #[test]
-    fn file_is_public_only_if_the_client_gets_it_as_it_is() {
-        let mut template = rule("^menu$", Action::Keep);
-        template.terms.tables = Some(Vec::new());
-        let rules = vec![
-            refuse_from("^here", "192.0.2.0/24"),
-            refuse_from("^there", "10.0.0.0/8"),
-            to("^moved$", &["there"]),
-            template,
-        ];
-        let naming = Naming::new(None, Names::new(rules), false);
-        let state = state(&["here", "there", "moved", "menu"]);
-        let names = ["here", "here-not", "there", "there-not", "moved", "menu"];
-        let is_public = |name: &&str| naming.is_public(&state, &FilePath::try_new(name).unwrap(), CLIENT);
-        assert_eq!(
-            names.into_iter().filter(is_public).collect::<Vec<_>>(),
-            ["there", "there-not"]
-        );
     }
 }
