@@ -73,7 +73,7 @@ settings! {
         [machine]
         pub token_file: Option<PathBuf>,
         /// Whether the admin port refuses tokens that arrive over plain HTTP from another machine.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
         [machine]
         pub admin_tokens_need_tls: bool,
         /// Format of log lines.
@@ -183,7 +183,7 @@ impl MemberConfig {
             durability: Durability::default(),
             peer_tls: None,
             token_file: None,
-            admin_tokens_need_tls: false,
+            admin_tokens_need_tls: true,
             log_format: LogFormat::default(),
             log_level: default_log_level(),
             drain_seconds: default_drain_seconds(),
@@ -354,6 +354,10 @@ pub enum LogFormat {
     /// Human-readable text.
     #[serde(alias = "Text")]
     Text,
+}
+
+const fn yes() -> bool {
+    true
 }
 
 pub(crate) fn default_log_level() -> String {

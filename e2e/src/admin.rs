@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use operator_api::MemberStatus;
 use tokio::runtime::Runtime;
 
-use crate::clock::DEADLINE;
+use crate::curl::{Curl, curl};
 
 /// Request timeout. A paused member accepts the connection and never responds.
 static TIMEOUT_MS: AtomicU64 = AtomicU64::new(500);
@@ -31,7 +31,7 @@ pub struct Admin {
 pub struct Reply {
     /// The HTTP status.
     pub status: u16,
-    /// The `Content-Type`.
+    /// The `Content-Type`; empty for a request with a token.
     pub content_type: String,
     /// The body.
     pub body: String,
@@ -71,17 +71,16 @@ impl Admin {
         self.send(self.client.request(method, url).header("accept", accept))
     }
 
-    /// `POST path` with a token, to a `host:port` address. Waits up to [`DEADLINE`], since a change may be slow.
+    /// `POST path` with a token, to a `host:port` address. Waits up to [`crate::clock::DEADLINE`], since a change may be slow.
     pub fn change(&self, address: &str, path: &str, token: &str, body: &str) -> anyhow::Result<Reply> {
-        let request = self.client.post(format!("http://{address}{path}"));
-        let request = request.header("content-type", "application/json");
-        self.send(request.bearer_auth(token).body(body.to_owned()).timeout(DEADLINE))
+        let request = with_token(address, path, token).args(["-H", "Content-Type: application/json"]);
+        reply(&request.post(body))
     }
 
     /// `GET path` with a token, from a `host:port` address.
     pub fn get_as(&self, address: &str, path: &str, token: &str) -> anyhow::Result<Reply> {
-        let request = self.client.get(format!("http://{address}{path}"));
-        self.send(request.header("accept", "application/json").bearer_auth(token))
+        let timeout = Duration::from_millis(SLOW_TIMEOUT_MS).as_secs().to_string();
+        reply(&with_token(address, path, token).args(["-H", "Accept: application/json", "-m", &timeout]))
     }
 
     fn send(&self, request: reqwest::RequestBuilder) -> anyhow::Result<Reply> {
@@ -129,4 +128,20 @@ impl Admin {
         serde_json::from_str(&reply.body)
             .with_context(|| format!("reading /v1/status of {address}: {}", reply.body))
     }
+}
+
+/// Members take a token only over TLS.
+fn with_token(address: &str, path: &str, token: &str) -> Curl {
+    curl(format!("https://{address}{path}"))
+        .args(["--insecure"])
+        .token(token)
+}
+
+fn reply(request: &Curl) -> anyhow::Result<Reply> {
+    let (status, body) = request.response()?;
+    Ok(Reply {
+        status,
+        content_type: String::new(),
+        body,
+    })
 }

@@ -42,6 +42,7 @@ fn ncdc_gets_one_response_from_the_guides_bot_before_and_after_a_failover() -> a
         command
             .arg(&script)
             .arg(&token_file)
+            .arg(machines.data(leader).join("keys/authority.pem"))
             .arg(format!("{}:9421", Setup::VIRTUAL_IP));
         let bot = Process::start("the bot", command, place.join("sky.log"))?;
         bot.await_output("listening")?;

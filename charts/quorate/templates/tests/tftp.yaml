@@ -20,6 +20,8 @@ spec:
     whenDeleted: Delete
   scheduling:
     spread: Preferred
+  uploads:
+    - {prefix: greeting, overwrite: true}
 ---
 apiVersion: v1
 kind: Pod
@@ -46,16 +48,9 @@ spec:
       command: [sh, -ec]
       args:
         - |
+          echo hello >/tmp/sent
           # Only the leader accepts the file, so retry until one is elected.
-          put() {
-            # Keep the connection open for the response; a client that has closed it gets none.
-            {
-              printf 'PUT /v1/files/greeting HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer %s\r\nContent-Length: 5\r\nConnection: close\r\n\r\nhello' \
-                "$1" "$(busybox cat /token/token)"
-              busybox sleep 2
-            } | busybox nc -w 5 "$1" 9400 | busybox grep '^HTTP/1.1 200'
-          }
-          until put {{ $name }}-0.{{ $name }}-members || put {{ $name }}-1.{{ $name }}-members || put {{ $name }}-2.{{ $name }}-members; do
+          until busybox tftp -p -l /tmp/sent -r greeting {{ $name }} 69; do
             busybox sleep 1
           done
           busybox tftp -g -r greeting -l /tmp/greeting {{ $name }} 69
@@ -63,17 +58,10 @@ spec:
       volumeMounts:
         - name: tmp
           mountPath: /tmp
-        # The operator creates this Secret; the pod waits for it.
-        - name: token
-          mountPath: /token
-          readOnly: true
       securityContext:
         {{- include "quorate.containerSecurity" . | nindent 8 }}
   volumes:
     - name: tmp
       emptyDir:
         sizeLimit: 1Mi
-    - name: token
-      secret:
-        secretName: {{ $name }}-token
 {{- end }}

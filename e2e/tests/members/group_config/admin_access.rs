@@ -5,11 +5,6 @@ use super::*;
 #[test]
 fn scoped_token_permits_only_its_scope_over_tls_until_it_is_revoked() -> anyhow::Result<()> {
     on_three(rule("old"), |machines| {
-        for number in ALL {
-            machines.edit(number, |file| file["adminTokensNeedTls"] = true.into())?;
-            machines.start_configured(number)?;
-        }
-        machines.await_whole()?;
         let files = machines.cli("tokens create deploy --scope files")?;
         let backup = machines.cli("tokens create nightly --scope backup")?;
         apply(machines, rule("new"))?;

@@ -95,7 +95,7 @@ pub(super) async fn authenticate(admin: &Admin, parts: &Parts) -> Outcome<Option
     if !admin.takes_credentials(parts) {
         base::audit::failed_login("an admin token", &client(parts).to_string());
         return Err(forbidden(
-            "the token is wrong, or was sent without TLS (adminTokensNeedTls)",
+            "the token is not this group's token, or was sent without TLS: use https://",
         ));
     }
     // Compare in constant time, so that timing does not reveal a correct prefix.
