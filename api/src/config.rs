@@ -17,7 +17,9 @@ pub use crate::services::adc::{
     AdcAdmissionOptions, AdcClass, AdcFloodLimits, AdcFrontends, AdcGeneralOptions, AdcHybrid,
     AdcLimitOptions, AdcRate, AdcSettings,
 };
-pub use crate::services::kv::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvConflicts, KvOptions, KvSettings};
+pub use crate::services::kv::{
+    KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvConflicts, KvOptions, KvSettings, StoreAccess,
+};
 use crate::services::options::settings;
 pub use crate::services::tftp::caches::{CacheConfig, CacheLimits};
 pub use crate::services::tftp::http::{HttpPortOptions, HttpSettings};

@@ -232,6 +232,15 @@ impl ServiceSettings {
         }
     }
 
+    /// The options of a store; `None` for any other service.
+    #[must_use]
+    pub const fn store(&self) -> Option<&kv::KvSettings> {
+        match self {
+            Self::Kv(store) => Some(store),
+            _ => None,
+        }
+    }
+
     /// The file with the key that encrypts users' passwords, if the service stores any.
     #[must_use]
     pub fn password_key_file(&self) -> Option<&Path> {

@@ -76,7 +76,7 @@ start_member() {
 start() {
     runs[$1]=$2
     start_member "$1" tftp --seeds 10.0.0.1
-    start_member "$1" kv --seeds 10.0.0.1
+    start_member "$1" kv --seeds 10.0.0.1 --access open
 }
 
 stop_all() {

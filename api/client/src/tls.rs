@@ -78,12 +78,7 @@ impl Connections {
             return Ok(Handshake::Done(kept));
         }
         let stream = self.connector.clone().oneshot(uri).await?.into_inner();
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_protocol_versions(&[&rustls::version::TLS13])?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(PinnedKey(key.public_key())))
-            .with_no_client_auth();
-        let stream = match TlsConnector::from(Arc::new(config))
+        let stream = match TlsConnector::from(Arc::new(key.client_tls()))
             .connect(to.1.clone().try_into()?, stream)
             .await
         {
@@ -129,6 +124,19 @@ impl Connections {
             });
         }
         Ok(response)
+    }
+}
+
+impl TokenKey {
+    /// The TLS settings that accept only a server with this key. Connect with its [`TokenKey::server_name`].
+    #[must_use]
+    pub fn client_tls(&self) -> ClientConfig {
+        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .expect("the provider has this version")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(PinnedKey(self.public_key())))
+            .with_no_client_auth()
     }
 }
 

@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{Declaration, LOCAL_ROOT, MemberConfig, ServiceKind};
+use super::{Declaration, LOCAL_ROOT, MemberConfig, ServiceKind, StoreAccess};
 
 /// Stands in for the path of a file whose content the group stores.
 pub const STORED: &str = "@stored";
@@ -120,6 +120,12 @@ impl GroupConfig {
     #[must_use]
     pub fn kind(&self) -> Option<ServiceKind> {
         ServiceKind::deserialize(self.options.get(KIND)?).ok()
+    }
+
+    /// The access that a store's configuration states, if any.
+    #[must_use]
+    pub fn access(&self) -> Option<StoreAccess> {
+        StoreAccess::deserialize(self.options.get(StoreAccess::OPTION)?).ok()
     }
 
     /// The options of [`FILE_OPTIONS`] that are set, each with its path or [`STORED`].

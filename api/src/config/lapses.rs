@@ -3,6 +3,7 @@
 
 use serde_json::Value;
 
+use super::StoreAccess;
 use super::group::{GroupConfig, MAP_FILE};
 use super::read_rules::{NAMES, ReadRules, UPLOADS};
 
@@ -111,6 +112,13 @@ impl Lapse {
                     });
                 }
             }
+        }
+        if current.access() == Some(StoreAccess::Closed) && next.access().is_none() {
+            lapses.push(Self::new(
+                StoreAccess::OPTION,
+                "opens a store that has been open before",
+                true,
+            ));
         }
         let default_days = Some(u64::from(super::archive::keep_days()));
         let days = |config: &GroupConfig| config.options.get("continuousBackup")?["keepDays"].as_u64();

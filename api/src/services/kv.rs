@@ -116,6 +116,16 @@ settings! {
         /// The TCP address that this member serves whether or not it is the leader.
         [machine]
         pub member_listen: SocketAddr,
+        /// `closed`: clients need TLS and a credential, and the group makes the certificate unless `tls` names one. `open`:
+        /// only `tls`, `tokensFile`, `clientCaFile` and the store's users restrict them. Default: `closed`, but `open` under
+        /// `local`, and for a store from before this option.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [live]
+        pub access: Option<StoreAccess>,
+        /// Further DNS names or IP addresses for the certificate that a closed store makes, such as a load balancer's.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        [live]
+        pub alternative_names: Vec<String>,
         /// Limits for values, clients and storage. Flattened into this struct.
         #[serde(flatten)]
         [flattened]
@@ -125,12 +135,12 @@ settings! {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         [live]
         pub conflicts: Vec<KvConflicts>,
-        /// File with the clients' tokens and their permissions (docs/guides/kv-authentication.md). Without it,
-        /// authentication is disabled and every client has full access. Reloaded within seconds of a change.
+        /// File with the clients' tokens and their permissions (docs/guides/kv-authentication.md). Reloaded
+        /// within seconds of a change.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         [live]
         pub tokens_file: Option<PathBuf>,
-        /// TLS on the client ports; plain TCP without it. The files are reloaded within seconds of a change and apply to
+        /// Your own certificate for the client ports. The files are reloaded within seconds of a change and apply to
         /// new connections.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         [machine]
@@ -151,6 +161,23 @@ settings! {
         [machine]
         pub metrics_listen: Option<SocketAddr>,
     }
+}
+
+/// Whether a store admits clients without TLS and without a credential. Custom resources spell the names capitalized.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum StoreAccess {
+    /// It admits neither.
+    #[serde(alias = "Closed")]
+    Closed,
+    /// It does, unless other options or its users forbid that.
+    #[serde(alias = "Open")]
+    Open,
+}
+
+impl StoreAccess {
+    /// The option that states it.
+    pub const OPTION: &str = "service.access";
 }
 
 /// The conflict policy for one key prefix.
@@ -195,6 +222,8 @@ impl KvSettings {
         Self {
             listen,
             member_listen,
+            access: None,
+            alternative_names: Vec::new(),
             limits: KvOptions::default(),
             conflicts: Vec::new(),
             tokens_file: None,
@@ -209,6 +238,12 @@ impl KvSettings {
     #[must_use]
     pub fn client_tls(&self) -> Option<&ServerTls> {
         self.tls.as_ref()
+    }
+
+    /// Whether the other options require TLS and a credential, whatever `access` says.
+    #[must_use]
+    pub const fn is_closed_by_files(&self) -> bool {
+        self.tls.is_some() && (self.tokens_file.is_some() || self.client_ca_file.is_some())
     }
 
     /// Validates the options. The error names the field and its allowed values.
@@ -230,6 +265,15 @@ impl KvSettings {
         }
         if hostnames.len() > 64 {
             return Err("kv option allowedClientHostnames may list at most 64 names".to_owned());
+        }
+        let is_name = |name: &String| {
+            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-.:*".contains(&byte);
+            (1..=253).contains(&name.len()) && name.bytes().all(is_plain)
+        };
+        if self.alternative_names.len() > 16 || !self.alternative_names.iter().all(is_name) {
+            return Err(
+                "kv option alternativeNames may list at most 16 DNS names or IP addresses".to_owned(),
+            );
         }
         let is_url = |url: &String| url.starts_with("http://") || url.starts_with("https://");
         if !self.limits.advertised_client_url.iter().all(is_url) {

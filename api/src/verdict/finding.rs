@@ -65,6 +65,7 @@ reasons! {
     FilesDiffer: Notice, "";
     ChangeOnTrial: Notice, "run `quorate-agent config confirm` to keep it";
     OlderCache: Notice, "upgrade it";
+    OpenStore: Notice, "set its option `access` to `closed` once all clients have a credential, or else to `open`";
     NoBackup: Notice, "schedule backups, or turn this notice off with `quorate-agent backup --max-age 0`";
 }
 

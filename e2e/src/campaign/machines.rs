@@ -362,10 +362,9 @@ impl<'a> Rack<'a> {
             self.machines.leader_among(&sound, voters)?;
             let verdict = self.machines.verdict();
             let is_quiet = self.may_have_findings
-                || verdict
-                    .findings
-                    .iter()
-                    .all(|found| ["EvenVoters", "NoBackup"].contains(&&*found.reason));
+                || verdict.findings.iter().all(|found| {
+                    ["EvenVoters", "NoBackup", "OpenStore", "OlderCache"].contains(&&*found.reason)
+                });
             let is_whole = is_quiet && verdict.failures_tolerated == (voters - 1) / 2;
             ensure!(is_whole || !self.active.is_empty(), "{verdict:?}");
             Ok(())

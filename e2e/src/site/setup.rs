@@ -127,6 +127,10 @@ impl Setup {
         } else if let Some(virtual_ip) = self.virtual_ip {
             file["addresses"] = json!([format!("{virtual_ip}/24")]);
         }
+        if self.service == ServiceKind::Kv {
+            // Most tests are not about access. The others state it, or set it to null.
+            file["service"]["access"] = "open".into();
+        }
         extend(&mut file["service"], self.options.clone());
         extend(&mut file, self.fields.clone());
         file

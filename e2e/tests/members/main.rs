@@ -37,6 +37,7 @@ mod kv_backup;
 mod kv_bad_disk;
 mod kv_bus;
 mod kv_caches;
+mod kv_closed;
 mod kv_command;
 mod kv_etcd;
 mod kv_etcd_access;

@@ -147,7 +147,7 @@ func eventually(try func() error) error {
 func (m *Member) config() map[string]any {
 	a := m.agent()
 	service := map[string]any{
-		"kind": "kv", "listen": a.address(2390), "memberListen": a.address(2391),
+		"kind": "kv", "access": "open", "listen": a.address(2390), "memberListen": a.address(2391),
 		"valueBytesMax": min(m.MaxRequestBytes, 10<<20), "transactionOpsMax": m.MaxTxnOps,
 		"historySeconds": 0, "storageBytesMax": storage.DefaultQuotaBytes,
 		// etcd adds jitter to its default of 600 s, which a restarted member would take for an edit of its file.

@@ -41,6 +41,10 @@ impl Rack<'_> {
         if is_cache_first {
             order.reverse();
         }
+        if self.campaign.service == ServiceKind::Kv {
+            // The older agent lacks this option, so the store must stay open without it.
+            self.setup = self.setup.clone().options(json!({"access": null}));
+        }
         self.fill()?;
         let boot_cache = self
             .cache()

@@ -22,7 +22,7 @@ pub struct Target {
     admin: Option<String>,
     /// The file with the group's token; by default that of the local group, or `$QUORATE_TOKEN_FILE` for a remote one.
     ///
-    /// For `kv`: the file with a client's token, which has no default.
+    /// For `kv`: the file with a client's token, which it then sends instead of the group's.
     #[arg(long, value_name = "FILE", global = true)]
     pub token_file: Option<PathBuf>,
     /// How long to wait while the group has no leader, such as `30` or `2m`. Default: 10 s; `kv` has only its timeout.
@@ -127,6 +127,14 @@ impl Target {
             "this command is for the service {service}: remove --service"
         );
         Ok(())
+    }
+
+    /// The admin token of the selected group, if this user can read it without `--token-file`.
+    pub fn own_token(&self, service: ServiceKind) -> Option<String> {
+        match self.admin() {
+            Some(_) => base::read_token(Path::new(&variable("QUORATE_TOKEN_FILE")?)).ok(),
+            None => group::find(self.dir(), service).ok()?.1.token().ok(),
+        }
     }
 
     /// Returns a client for the leader of the group that runs `service`.

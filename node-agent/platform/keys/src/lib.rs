@@ -8,11 +8,13 @@
 //! | `secret.rs` | derives certificates and keys from the machines' secret |
 //! | `credentials.rs` | reads the member's files |
 //! | `cipher.rs`, `keyring.rs` | encrypt, and wrap the data keys |
+//! | `authority.rs` | the CA of a closed store |
 //! | `label.rs` | the access rules that a backup names |
 //! | `agreement.rs` | decides when the group rotates |
 //! | `rotation.rs` | the task that carries it out |
 
 mod agreement;
+mod authority;
 mod cipher;
 mod credentials;
 mod keyring;
@@ -28,6 +30,7 @@ use replication::{ConfigHistory, KeyChange, Node};
 use tokio::sync::watch;
 
 pub use agreement::{KeyReport, PeerKeys};
+pub use authority::Authority;
 use cipher::Key;
 pub use cipher::{Unreadable, has_config, label_of, with_label};
 pub use credentials::CredentialFiles;

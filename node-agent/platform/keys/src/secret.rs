@@ -220,7 +220,7 @@ impl Secret {
     }
 }
 
-fn without_end(mut certificate: CertificateParams) -> CertificateParams {
+pub(crate) fn without_end(mut certificate: CertificateParams) -> CertificateParams {
     certificate.not_before = date_time_ymd(1970, 1, 1);
     // "No well-defined expiration date" (RFC 5280 §4.1.2.5).
     certificate.not_after = date_time_ymd(9999, 12, 31);

@@ -56,6 +56,7 @@ pub use access::{out_of_scope, wrong_token};
 pub use archived::Archived;
 pub use page::PageParts;
 pub use routes::{Call, Handlers};
+pub use tls::token_tls;
 
 /// The operations of the member's Raft node that the admin port uses. It is a trait so that tests need no Raft.
 pub trait Control: Send + Sync + 'static {

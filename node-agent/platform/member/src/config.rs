@@ -10,6 +10,7 @@
 //! | `writers.rs`, `effects.rs` | merge one writer's change, and say what it takes away |
 //! | `change.rs`, `rollback.rs` | on the leader: validate and commit a change, and take it back |
 //! | `own_files.rs`, `merge.rs` | read the member's files, and decide what they ask of the group |
+//! | `closing.rs` | decides whether a store is closed |
 //! | `credentials.rs` | compares lists of tokens, users and host names |
 //! | `protections.rs` | keeps a machine from dropping its own restrictions by a slip |
 //! | `history.rs`, `restore.rs` | read earlier versions, and the one in a backup |
@@ -20,6 +21,7 @@
 
 mod change;
 mod check;
+pub(crate) mod closing;
 mod credentials;
 pub mod document;
 mod effective;

@@ -158,6 +158,10 @@ impl Monitor {
         if let Some(status) = &*self.backups().continuous().borrow() {
             findings.extend(status.findings(unix_seconds()));
         }
+        if self.0.observed.config.is_open_by_inheritance() {
+            findings
+                .push(Reason::OpenStore.finding("the store requires neither TLS nor a credential by itself"));
+        }
         if self.0.observed.config.own().deployment() != Deployment::Local && self.backups().are_missing() {
             findings.push(Reason::NoBackup.finding("the group has never been backed up"));
         }

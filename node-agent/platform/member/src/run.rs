@@ -105,6 +105,8 @@ impl Args {
             part,
             check: service::check,
             inherits_sockets: sockets.len() > 0,
+            keeps_open: crate::config::closing::keeps_open(own, part)
+                .context("marking the data directory")?,
             // A custom resource, or the options of `local`, describe the new group.
             restores_config: !own.restore_without_config && own.deployment() == Deployment::Machine,
         })

@@ -1,30 +1,25 @@
 //! `quorate-agent kv`: a command-line client of the key-value store.
 
 mod command;
+mod connect;
 mod descendants;
 mod locks;
 mod restore;
 mod streams;
+mod users;
 
 use std::io::{IsTerminal as _, Read as _, Write as _};
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use admin_client::AdminClient;
-use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
 use base::printable;
 use cli::output;
-use cli::status::selection::statuses;
 use cli::table::last_column;
 use cli::target::Target;
-use kv_client::{CallOptions, Client, KvResponse, Options};
+use kv_client::{CallOptions, Client, KvResponse};
 use member::service::{Invocation, Job};
-use operator_api::MemberStatus;
-use operator_api::admin::Role;
-use operator_api::config::ServiceKind;
 
 use command::{Command, Hold, HoldArgs, Lease};
 use locks::AcquireOptions;
@@ -118,11 +113,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn execute(args: Args) -> anyhow::Result<ExitCode> {
-    let options = options(&args).await?;
-    let client = match (&args.cert_file, &args.key_file) {
-        (Some(cert_file), Some(key_file)) => Client::with_certificate(options, cert_file, key_file)?,
-        _ => Client::new(options)?,
-    };
+    let store = connect::connect(&args).await?;
+    let client = store.client.clone();
     let terms = args.terms();
     let answer = match &args.command {
         Command::Get { key } => client.get(key, terms).await,
@@ -174,6 +166,7 @@ async fn execute(args: Args) -> anyhow::Result<ExitCode> {
             return streams::messages(subscription, *count, args.json).await;
         }
         Command::Restore(copy) => return restore::run(&client, copy).await.map(|()| ExitCode::SUCCESS),
+        Command::User { command } => return users::run(&store, command).await.map(|()| ExitCode::SUCCESS),
         Command::Hold(command) => return hold(&client, command, &args).await,
         Command::Outbox => {
             let outbox = client.outbox().await?;
@@ -448,90 +441,6 @@ impl Args {
             terms,
         })
     }
-}
-
-async fn options(args: &Args) -> anyhow::Result<Options> {
-    Ok(Options {
-        endpoints: if args.endpoints.is_empty() {
-            member_endpoints(args).await?
-        } else {
-            args.endpoints.clone()
-        },
-        token: args
-            .target
-            .token_file
-            .as_deref()
-            .map(base::read_token)
-            .transpose()?,
-        ca_file: args.ca_file.clone(),
-        server_name: args.server_name.clone(),
-    })
-}
-
-/// The client URLs of the selected group's members. This machine's edge cache comes first, and then the
-/// leader, because it need not forward requests.
-async fn member_endpoints(args: &Args) -> anyhow::Result<Vec<String>> {
-    args.target.expect(ServiceKind::Kv)?;
-    let (dir, mut members) = statuses(&args.target, Some(ServiceKind::Kv))
-        .await?
-        .pop()
-        .unwrap_or_default();
-    if let Some(seconds) = args.target.wait {
-        let addresses = members
-            .iter()
-            .map(|member| member.admin_address.clone())
-            .collect();
-        let found = Leader::new(addresses, None, Duration::from_secs(seconds.into()))?
-            .status()
-            .await;
-        match found {
-            Ok(leader) => members.insert(0, leader),
-            Err(_) if args.local => {}
-            Err(error) => return Err(error),
-        }
-    }
-    members.sort_by_key(|status| (status.role != Role::Cache, status.role != Role::Leader));
-    let scheme = if args.ca_file.is_some() || args.cert_file.is_some() {
-        "https"
-    } else {
-        "http"
-    };
-    let endpoints = Vec::from_iter(
-        members
-            .iter()
-            .filter_map(own_address)
-            .map(|address| format!("{scheme}://{address}")),
-    );
-    ensure!(
-        !endpoints.is_empty(),
-        "no member of the group in {} responds; see `quorate-agent status`",
-        dir.unwrap_or_default().display()
-    );
-    // Behind a tunnel, the members' addresses lead nowhere, or to another store.
-    if let Some(admin) = args.target.admin() {
-        let entry = AdminClient::new(&admin, None).status().await?;
-        let direct = AdminClient::new(&entry.admin_address, None).status().await.ok();
-        let group = |status: MemberStatus| status.detail?.group_id;
-        ensure!(
-            direct.map(group) == Some(group(entry)),
-            "{admin} forwards only the admin port: forward a member's client port, and name that with --endpoint"
-        );
-    }
-    Ok(endpoints)
-}
-
-/// `host:port` of a member's own client port.
-fn own_address(status: &MemberStatus) -> Option<String> {
-    let listen: SocketAddr = status.detail.as_ref()?.service_detail["memberAddress"]
-        .as_str()?
-        .parse()
-        .ok()?;
-    let (host, _) = status.admin_address.rsplit_once(':')?;
-    Some(if listen.ip().is_unspecified() {
-        format!("{host}:{}", listen.port())
-    } else {
-        listen.to_string()
-    })
 }
 
 /// Size limit for a value from standard input. No store accepts more.

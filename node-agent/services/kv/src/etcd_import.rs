@@ -9,7 +9,7 @@ use etcd_api::snapshot::{Error, KeyValue, Snapshot, Users};
 use kv_core::auth::{Access, Auth, PasswordHash, Permission, User};
 use kv_core::etcd::{End, Pair, Record, Span};
 use kv_core::{Key, KvState, Value};
-use operator_api::config::KV_STORAGE_BYTES_MAX;
+use operator_api::config::{KV_STORAGE_BYTES_MAX, StoreAccess};
 use replication::{Backup, BackupHeader, ConfigVersion, State as _, StateBytes};
 use uuid::Uuid;
 
@@ -27,6 +27,7 @@ pub(crate) fn read(file: &Path, now_ms: u64, users: ImportedUsers) -> anyhow::Re
         ImportedUsers::Keep => (auth(&snapshot.users)?, snapshot.label),
         ImportedUsers::Drop => (Auth::default(), None),
     };
+    let has_users = auth.is_enabled;
     let leases = snapshot.leases.iter().map(|lease| {
         let ttl_ms = u64::try_from(lease.ttl.as_millis()).unwrap_or(u64::MAX);
         (lease.id.cast_unsigned(), ttl_ms)
@@ -58,9 +59,16 @@ pub(crate) fn read(file: &Path, now_ms: u64, users: ImportedUsers) -> anyhow::Re
         secret: None,
     };
     let mut state = StateBytes::from(state.snapshot());
-    if let Some(label) = label {
-        let label =
-            serde_json::from_slice(&label).context("reading what has protected the snapshot's keys")?;
+    let label = label.map(|label| serde_json::from_slice(&label));
+    let label = label
+        .transpose()
+        .context("reading what has protected the snapshot's keys")?;
+    // Without users, neither default is right: one would lock all clients out, and the other would admit strangers.
+    let unstated = || keys::Label {
+        required: [StoreAccess::OPTION.to_owned()].into(),
+        ..keys::Label::default()
+    };
+    if let Some(label) = label.or_else(|| (!has_users).then(unstated)) {
         state = state.with_config_version(ConfigVersion {
             version: 1,
             unix_ms: now_ms,

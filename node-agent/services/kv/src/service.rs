@@ -1,6 +1,7 @@
 //! Connects the key-value service to the agent: its options, its metrics, and its part of the status.
 
 mod cache;
+mod closed;
 mod gauges;
 
 use std::convert::Infallible;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use kv_server::server::{LiveSettings, StatusHandle, load_tokens};
+use kv_server::server::{AdminTokens, LiveSettings, StatusHandle, load_tokens};
 use kv_server::{Metrics, Options};
 use member::config::{Effective, LiveConfig};
 use member::health::{ClientPorts, Port, Protocol};
@@ -34,7 +35,8 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         Some(terms) => Some(cache::follow(terms, &node, &effective.config).await?),
         None => None,
     };
-    let (updates, live) = watch::channel(live_settings(Inputs::all(&effective))?);
+    let admin: Arc<dyn AdminTokens> = Arc::new(closed::OfGroup(config.keys().clone()));
+    let (updates, live) = watch::channel(live_settings(Inputs::all(&effective), Some(admin))?);
     let shown = StatusHandle::default();
     let metrics = Metrics::register(registry, shown.clone()).context("registering metrics")?;
     let options = Options {
@@ -61,7 +63,8 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     });
     let started = Started {
         reconfigure: Arc::new(move |effective| {
-            let live = live_settings(Inputs::all(effective))?;
+            let admin = updates.borrow().admin.clone();
+            let live = live_settings(Inputs::all(effective), admin)?;
             updates.send_replace(live.clone());
             running.enforce_tokens(&live);
             Ok(())
@@ -106,8 +109,12 @@ fn probed(config: &operator_api::MemberConfig) -> ClientPorts {
 /// Keeps the access alarm raised while the member's own tokens file is invalid. The group refuses to store such a file, so
 /// the service never sees it. Also shows in the verdict that a revocation list or a certificate is not in force.
 async fn check_access_files(config: LiveConfig, shown: StatusHandle) -> Infallible {
+    let mut admin_tokens = config.keys().tokens();
     loop {
         base::next_tick(TOKENS_CHECK_INTERVAL).await;
+        if std::mem::replace(&mut admin_tokens, config.keys().tokens()) != admin_tokens {
+            shown.note_rotation();
+        }
         let differing = config.compare_revocations(shown.revocations());
         match shown.certificate_alarm().or(differing) {
             Some(alarm) => config.node().health().trouble(TLS_FILES, alarm),
@@ -122,7 +129,7 @@ async fn check_access_files(config: LiveConfig, shown: StatusHandle) -> Infallib
 }
 
 pub(crate) fn check(inputs: Inputs<'_>) -> anyhow::Result<()> {
-    live_settings(inputs).map(drop)
+    live_settings(inputs, None).map(drop)
 }
 
 fn of(effective: &Effective) -> anyhow::Result<&KvSettings> {
@@ -132,11 +139,14 @@ fn of(effective: &Effective) -> anyhow::Result<&KvSettings> {
     }
 }
 
-fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
+fn live_settings(inputs: Inputs<'_>, admin: Option<Arc<dyn AdminTokens>>) -> anyhow::Result<LiveSettings> {
     let kv = of(inputs.effective)?;
     let (limits, is_cache) = (&kv.limits, inputs.effective.config.cache.is_some());
     let tokens = inputs.get("service.tokensFile", kv.tokens_file.as_ref());
+    let tokens = tokens.or_else(|| closed::no_tokens(inputs.effective, kv));
     Ok(LiveSettings {
+        entry: closed::entry(inputs.effective, kv)?,
+        admin,
         settings: Arc::new(kv.clone()),
         // An edge cache is limited by its own budget, not by the group's quota.
         quota_bytes: if is_cache {

@@ -57,34 +57,53 @@ pub(super) async fn accept(
         .server_name()
         .unwrap_or_default()
         .to_owned();
-    let (chain, key) = base::blocking(move || identity(&*credentials, name)).await??;
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_single_cert(chain, key)?;
+    let config = base::blocking(move || config(identity(&*credentials, name)?)).await??;
     Ok(started.into_stream(Arc::new(config)).await?)
 }
 
-fn identity(
-    credentials: &dyn Credentials,
-    name: String,
-) -> anyhow::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
+/// The TLS settings with which a service's own port proves that it knows one of these admin tokens; `None` if `name` asks for
+/// none of them.
+pub fn token_tls(tokens: &[String], name: &str) -> Option<ServerConfig> {
+    let mut keys = tokens.iter().map(|token| TokenKey::of_token(token.as_bytes()));
+    let key = keys.find(|key| key.server_name() == name)?;
+    config(of_token(&key).ok()?).ok()
+}
+
+/// A certificate chain and its key.
+type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+fn config((chain, key): Identity) -> anyhow::Result<ServerConfig> {
+    Ok(
+        ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_single_cert(chain, key)?,
+    )
+}
+
+fn identity(credentials: &dyn Credentials, name: String) -> anyhow::Result<Identity> {
     let mut keys = credentials.token_keys().into_iter();
-    let pair = match (keys.find(|key| key.server_name() == name), credentials.peer_tls()) {
-        (Some(key), _) => {
-            rcgen::KeyPair::from_pkcs8_der_and_sign_algo(&key.private_key().into(), &rcgen::PKCS_ED25519)?
-        }
+    match (keys.find(|key| key.server_name() == name), credentials.peer_tls()) {
+        (Some(key), _) => of_token(&key),
         (None, Some(peer)) => {
             let chain = base::pem::certificates(&base::read_text(&peer.cert_file)?, "certificate");
             let key = base::pem::private_key(&base::read_text(&peer.key_file)?);
-            return Ok((
+            Ok((
                 chain.map_err(anyhow::Error::msg)?,
                 key.map_err(anyhow::Error::msg)?,
-            ));
+            ))
         }
-        (None, None) => rcgen::KeyPair::generate()?,
-    };
-    let certificate = rcgen::CertificateParams::new([name])?.self_signed(&pair)?;
+        (None, None) => self_signed(name, &rcgen::KeyPair::generate()?),
+    }
+}
+
+fn of_token(key: &TokenKey) -> anyhow::Result<Identity> {
+    let pair = rcgen::KeyPair::from_pkcs8_der_and_sign_algo(&key.private_key().into(), &rcgen::PKCS_ED25519)?;
+    self_signed(key.server_name(), &pair)
+}
+
+fn self_signed(name: String, pair: &rcgen::KeyPair) -> anyhow::Result<Identity> {
+    let certificate = rcgen::CertificateParams::new([name])?.self_signed(pair)?;
     Ok((
         vec![certificate.into()],
         PrivatePkcs8KeyDer::from(pair.serialize_der()).into(),

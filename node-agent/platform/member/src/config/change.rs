@@ -155,6 +155,7 @@ impl LiveConfig {
             let options = |version: &Version| live.or_own_files(version).unwrap_or_default().0;
             let (before, outcome) = (options(&next), prepare(&live, &mut next)?);
             live.keep_rules_of_sources(&before, &mut next)?;
+            live.complete_access(&mut next)?;
             let is_new = stored.as_ref() != Some(&next);
             // A rollback's alarm shows its version's comment, so a later version must not inherit the mark.
             if stored.is_some_and(|stored| stored.rollback == next.rollback)

@@ -54,6 +54,10 @@ pub struct Effective {
     pub(super) guards: Vec<ReadRules>,
     /// The options in an edge cache's file that a command has replaced.
     pub(super) ignored: Vec<String>,
+    /// Whether a store admits only clients with TLS and a credential.
+    pub is_closed: bool,
+    /// The CA of a closed store; `None` until its group has made one.
+    pub authority: Option<keys::Authority>,
 }
 
 impl Effective {
@@ -64,6 +68,8 @@ impl Effective {
             files: BTreeMap::new(),
             guards: Vec::new(),
             ignored: Vec::new(),
+            is_closed: false,
+            authority: None,
         }
     }
 
@@ -115,10 +121,10 @@ impl Effective {
             .into_iter()
             .map(|(option, text)| (option, text.into()));
         Ok(Self {
-            config,
             files: files.collect(),
             guards,
             ignored,
+            ..Self::own(config)
         })
     }
 

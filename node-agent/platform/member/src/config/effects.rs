@@ -1,8 +1,8 @@
 //! What a change of the configuration takes away from clients, or opens to them. Pure.
 
-use operator_api::config::Lapse;
 use operator_api::config::group::{GroupConfig, MAP_FILE};
 use operator_api::config::read_rules::ReadRules;
+use operator_api::config::{Lapse, StoreAccess};
 use serde_json::Value;
 
 use crate::config::writers::SOURCES;
@@ -57,6 +57,15 @@ pub fn effects(
     let mut effects = Vec::from_iter(lapses.map(|lapse| lapse.effect.to_owned()));
     if next.options.contains_key(TOKENS) && !current.options.contains_key(TOKENS) {
         effects.push("refuses all clients without a token".to_owned());
+    }
+    match next.access().filter(|_| next.access() != current.access()) {
+        Some(StoreAccess::Open) => {
+            effects.push("requires neither TLS nor a credential, unless other options or users do".to_owned())
+        }
+        None if current.access() != Some(StoreAccess::Open) || next.access().is_some() => {}
+        Some(StoreAccess::Closed) | None => {
+            effects.push("refuses all clients without TLS or a credential".to_owned())
+        }
     }
     for address in gone(current.items(ADDRESSES), next.items(ADDRESSES)) {
         effects.push(format!("removes the virtual IP {}", text(address)));

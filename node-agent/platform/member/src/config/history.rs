@@ -52,10 +52,18 @@ impl LiveConfig {
             .collect()
     }
 
+    /// What stands for the configuration while the group has none.
+    pub(super) fn version_zero(&self) -> Version {
+        Version {
+            keeps_open: self.0.keeps_open,
+            ..Version::default()
+        }
+    }
+
     /// Decrypts a version. Version 0 has no options.
     pub(super) fn version(&self, number: u64) -> anyhow::Result<Version> {
         if number == 0 {
-            return Ok(Version::default());
+            return Ok(self.version_zero());
         }
         let history = self.node().config().borrow().clone();
         let stored = history.versions().iter().rfind(|stored| stored.version == number).with_context(|| {

@@ -58,6 +58,8 @@ pub struct Setup {
     pub restores_config: bool,
     /// Whether sockets of the parent process override the `listen` options.
     pub inherits_sockets: bool,
+    /// Whether a store without a stated access is open while its group has no configuration.
+    pub keeps_open: bool,
 }
 
 /// The configuration of a running member. Clones share it.
@@ -79,6 +81,7 @@ pub(super) struct Shared {
     effective: watch::Sender<Arc<Effective>>,
     pub(super) state: watch::Sender<State>,
     started_ms: u64,
+    pub(super) keeps_open: bool,
     inherits_sockets: bool,
     restart: Shutdown,
 }
@@ -132,6 +135,7 @@ impl LiveConfig {
                 ..State::default()
             }),
             started_ms: unix_ms(),
+            keeps_open: setup.keeps_open,
             inherits_sockets: setup.inherits_sockets,
             restart: Shutdown::new(),
         }));
@@ -432,7 +436,7 @@ impl LiveConfig {
         let version = newest
             .map(|newest| self.open(newest))
             .transpose()?
-            .unwrap_or_default();
+            .unwrap_or_else(|| self.version_zero());
         self.compare_own_files(newest.map_or(0, |newest| newest.version), &version);
         let (mut writers, files) = (version.writers.clone(), self.compared());
         // A source's new directory waits for the rest of its edit, which may have the rule that protects the files.
@@ -448,6 +452,8 @@ impl LiveConfig {
             writers.replace(vec![SOURCES.to_owned()]);
         }
         let mut wanted = Effective::of(&self.own(), version.config.as_ref(), &writers, self.0.part)?;
+        wanted.is_closed = version.is_closed(&self.own());
+        wanted.authority = version.authority.clone().filter(|_| wanted.is_closed);
         for mut set in version.former_rules.iter().cloned() {
             // An edge cache may have other users than its group.
             if let Some(group) = version.config.as_ref().filter(|_| self.0.part == Part::Cache) {

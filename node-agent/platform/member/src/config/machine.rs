@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use keys::secret::{self, Secret};
 use operator_api::Bytes;
-use operator_api::config::{Deployment, Listeners, MemberConfig, ServiceKind};
+use operator_api::config::{Deployment, Listeners, MemberConfig, ServiceKind, StoreAccess};
 use replication::{Candidacy, Seeds};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -79,6 +79,10 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     secret_file: Option<PathBuf>,
+    /// Whether a store's clients need TLS and a credential. Default: closed.
+    #[arg(long, value_parser = ["closed", "open"])]
+    #[serde(skip)]
+    access: Option<String>,
     /// Virtual IPs for clients, each with its prefix length, such as 10.0.0.100/24.
     ///
     /// The leader's machine holds them, and they move on a failover. Needs the capabilities CAP_NET_ADMIN and
@@ -142,6 +146,7 @@ impl Options {
         let flags = [
             ("addresses", !self.addresses.is_empty()),
             ("virtualMac", self.virtual_mac),
+            (StoreAccess::OPTION, self.access.is_some()),
         ];
         flags
             .iter()
@@ -175,7 +180,11 @@ pub fn read(
     let mut fields = match file {
         Some(file) => {
             let fields = crate::config::file::fields(file)?;
-            if !fields.contains_key("seeds") && chosen.is_empty() && service.is_none() {
+            if !fields.contains_key("seeds")
+                && chosen.is_empty()
+                && service.is_none()
+                && options.access.is_none()
+            {
                 return Ok((crate::config::file::read(file)?, None));
             }
             fields
@@ -193,6 +202,9 @@ pub fn read(
             *kind == service.name(),
             "the command line names a different service than the configuration file, which has the service {kind}"
         );
+    }
+    if let (Some(access), Some(Value::Object(service))) = (&options.access, fields.get_mut("service")) {
+        service.insert("access".to_owned(), access.as_str().into());
     }
     let (fields, machine) = complete(fields)?;
     let mut config = crate::config::file::checked(Value::Object(fields))?;

@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use keys::{Keys, Label, Unreadable};
 use operator_api::MemberConfig;
-use operator_api::config::Deployment;
 use operator_api::config::group::GroupConfig;
 use operator_api::config::read_rules::ReadRules;
+use operator_api::config::{Deployment, StoreAccess};
 use parking_lot::Mutex;
 use replication::{ConfigHistory, ConfigVersion, ExportTo};
 use tokio::time::Instant;
 use tracing::warn;
 
 use crate::config::check::first_taken;
+use crate::config::closing::is_closed_by_default;
 use crate::config::effective::{Effective, Part, read_own_files};
 use crate::config::effects::{closing_options, restricts_access};
 use crate::config::protections::{CRL, REQUIRABLE, of_machine};
@@ -83,6 +84,11 @@ pub(super) fn restore(
     let opened = keys.of_config().map_or(Err(Unreadable::OtherKey), |keys| {
         Version::open(&keys, &newest.bytes)
     });
+    // Every backup of a closed store has its configuration.
+    let was_open = opened
+        .as_ref()
+        .map_or(!keys::has_config(&newest.bytes), |version| version.keeps_open);
+    let needs_access = label.required.remove(StoreAccess::OPTION) && is_closed_by_default(own);
     match opened {
         Ok(version) => (label, kept) = (completed(label, &version), restores_config.then_some(version)),
         Err(why) if restores_config && keys::has_config(&newest.bytes) => {
@@ -97,7 +103,11 @@ pub(super) fn restore(
         }
         Err(_) => {}
     }
-    let archived = kept.clone().unwrap_or_default();
+    let blank = Version {
+        keeps_open: !is_closed_by_default(own),
+        ..Version::default()
+    };
+    let archived = kept.clone().unwrap_or_else(|| blank.clone());
     if let Some((kept, keys)) = kept.as_mut().zip(keys.of_config()) {
         let earlier = history.versions().iter().rev();
         let earlier = earlier.filter_map(|version| Version::open(&keys, &version.bytes).ok());
@@ -111,6 +121,17 @@ pub(super) fn restore(
         .options
         .extend(of_machine.map(|option| (option, true.into())));
     expect_closed(&label, &present, kept.is_some())?;
+    if needs_access
+        && present.access().is_none()
+        && !own
+            .service
+            .store()
+            .is_some_and(|store| store.is_closed_by_files())
+    {
+        return Err("the snapshot has no users, so its clients have no credential: set the option `access` to `open`, or to \
+                    `closed` and give them one"
+            .to_owned());
+    }
     expect_free_addresses(kept.as_ref(), own, holder)?;
     if kept.is_none() && history.newest().is_some() {
         warn!(
@@ -120,7 +141,8 @@ pub(super) fn restore(
     let mut versions = kept
         .as_ref()
         .map_or_else(Vec::new, |_| history.versions().to_vec());
-    let (mut next, mut former_rules) = (kept.unwrap_or_default(), label.former_rules);
+    let (mut next, mut former_rules) = (kept.unwrap_or(blank), label.former_rules);
+    next.keeps_open |= was_open && present.access().is_none();
     former_rules.extend(label.rules);
     ReadRules::retain_distinct(&mut former_rules, &present);
     next.former_rules = former_rules;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use keys::{DataKeys, Unreadable};
+use keys::{Authority, DataKeys, Unreadable};
 use operator_api::admin::tokens::AdminToken;
 use operator_api::config::group::GroupConfig;
 use operator_api::config::read_rules::ReadRules;
@@ -35,6 +35,16 @@ pub(super) struct Version {
     /// Since log format 15: the options of each machine that every member and edge cache must have; see `protections.rs`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) required: BTreeSet<String>,
+    /// Since log format 16, like the following field; see `closing.rs`.
+    #[serde(default = "of_earlier_release", skip_serializing_if = "Clone::clone")]
+    pub(super) keeps_open: bool,
+    /// The CA of a store that is closed, or has been.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) authority: Option<Authority>,
+}
+
+const fn of_earlier_release() -> bool {
+    true
 }
 
 /// When the group returns to the version `to`. Times are milliseconds since the Unix epoch.
@@ -70,7 +80,7 @@ impl Version {
     /// Whether all backups and edge caches get this version. They can do without one that only repeats the members' files and
     /// protects nothing, so that they need neither the group's secret nor its options.
     pub(super) fn is_exported(&self) -> bool {
-        !self.writers.are_all_files() || self.restricts_access()
+        !self.writers.are_all_files() || self.restricts_access() || self.authority.is_some()
     }
 
     /// Whether it decides which file a name gives. An edge cache must then give the same.

@@ -177,7 +177,8 @@ impl Client {
     /// # Errors
     /// If an endpoint is not a valid URL, or the CA certificates cannot be read.
     pub fn new(options: Options) -> Result<Self, Error> {
-        Ok(Self::over(Transport::new(options, None)?))
+        let tls = transport::tls(&options, None)?;
+        Self::with_tls(options, tls)
     }
 
     /// Like [`Client::new`], for a store that requires mTLS. `cert_file` is the client's certificate chain, leaf first,
@@ -186,14 +187,19 @@ impl Client {
     /// # Errors
     /// As for [`Client::new`], and if the files cannot be read or the key does not match the certificate.
     pub fn with_certificate(options: Options, cert_file: &Path, key_file: &Path) -> Result<Self, Error> {
-        Ok(Self::over(Transport::new(options, Some((cert_file, key_file)))?))
+        let tls = transport::tls(&options, Some((cert_file, key_file)))?;
+        Self::with_tls(options, tls)
     }
 
-    fn over(transport: Transport) -> Self {
-        Self(Arc::new(ClientInner {
-            transport,
+    /// Like [`Client::new`], with these TLS settings instead of `ca_file`. They must name no ALPN protocol.
+    ///
+    /// # Errors
+    /// If an endpoint is not a valid URL.
+    pub fn with_tls(options: Options, tls: rustls::ClientConfig) -> Result<Self, Error> {
+        Ok(Self(Arc::new(ClientInner {
+            transport: Transport::new(options, tls)?,
             session: Session::default(),
             changes: Semaphore::new(CHANGES_MAX),
-        }))
+        })))
     }
 }

@@ -59,8 +59,7 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    /// Creates the transport. For mTLS, `own` has the paths of the client's certificate chain and private key.
-    pub(crate) fn new(options: Options, own: Option<(&Path, &Path)>) -> Result<Self, Error> {
+    pub(crate) fn new(options: Options, tls: ClientConfig) -> Result<Self, Error> {
         let wrong = |reason: String| Error::Options(reason);
         if options.endpoints.is_empty() {
             return Err(wrong("at least one endpoint is required".to_owned()));
@@ -95,7 +94,7 @@ impl Transport {
             http: Client::builder(TokioExecutor::new())
                 .timer(TokioTimer::new())
                 .pool_timer(TokioTimer::new())
-                .build(connector(&options, own)?),
+                .build(connector(&options, tls)?),
             endpoints,
             preferred: AtomicUsize::new(0),
             authorization,
@@ -212,13 +211,14 @@ pub(crate) async fn answer(response: Response<Incoming>) -> SendResult {
     }
 }
 
-fn connector(options: &Options, own: Option<(&Path, &Path)>) -> Result<HttpsConnector<HttpConnector>, Error> {
+/// For mTLS, `own` has the paths of the client's certificate chain and private key.
+pub(crate) fn tls(options: &Options, own: Option<(&Path, &Path)>) -> Result<ClientConfig, Error> {
     let provider = rustls::crypto::ring::default_provider();
     let tls = ClientConfig::builder_with_provider(provider.into())
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::Options(error.to_string()))?
         .with_root_certificates(roots(options)?);
-    let tls = match own {
+    Ok(match own {
         None => tls.with_no_client_auth(),
         Some((cert_file, key_file)) => {
             let wrong = |file: &Path, error: String| Error::Options(format!("{}: {error}", file.display()));
@@ -227,7 +227,10 @@ fn connector(options: &Options, own: Option<(&Path, &Path)>) -> Result<HttpsConn
             tls.with_client_auth_cert(chain, key)
                 .map_err(|error| wrong(cert_file, error.to_string()))?
         }
-    };
+    })
+}
+
+fn connector(options: &Options, tls: ClientConfig) -> Result<HttpsConnector<HttpConnector>, Error> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);

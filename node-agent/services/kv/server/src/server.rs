@@ -23,10 +23,11 @@ use crate::requests::RequestSettings;
 
 pub use crate::cache::{KvCacheLink, KvCacheOptions};
 pub use crate::requests::LiveSettings;
-pub use crate::requests::access::load_tokens;
+pub use crate::requests::access::{AdminTokens, Entry, PROTOCOLS, load_tokens};
 pub use crate::requests::metrics::Metrics;
 pub use crate::requests::status::{StatusHandle, alarm_at, detail, journal_tail};
 use layers::Layers;
+pub use listener::CA_PATH;
 use listener::ClientConnection;
 pub use net::front::MEMBER_PORT;
 

@@ -56,6 +56,11 @@ pub(super) enum Command {
     },
     /// Copy the keys under a prefix from an archive into the running store, as they were at a moment. Previews by default.
     Restore(Box<cli::copy_back::CopyArgs>),
+    /// Add, list and remove users.
+    User {
+        #[command(subcommand)]
+        command: super::users::Command,
+    },
     /// Grant, show, renew and revoke leases.
     Lease {
         #[command(subcommand)]

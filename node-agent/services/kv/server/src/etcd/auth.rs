@@ -46,7 +46,7 @@ impl Auth for EtcdService {
                 .is_enabled
         {
             return Err(Status::failed_precondition(
-                "the tokens file requires authentication: remove the option tokensFile to open the store",
+                "the configuration requires authentication: remove tokensFile and set `access: open` to open the store",
             ));
         }
         let header = change(self, &admin, None, AuthChange::Disable).await?;

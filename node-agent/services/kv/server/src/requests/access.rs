@@ -2,13 +2,14 @@
 //! `authenticator`.
 //!
 //! A token grants an access level on a prefix. The prefix applies to the names of keys, journals, bus addresses and log
-//! servers. A user of etcd's Auth API has permissions on ranges of the same names instead. Without a tokens file and
-//! with authentication disabled, every client has all rights.
+//! servers. A user of etcd's Auth API has permissions on ranges of the same names instead. The group's admin token has
+//! all rights. So has every client of an open store that has no tokens file and has authentication disabled.
 //!
 //! No client sees or cancels another token's idempotent request, or uses its lease. No stream outlives its token's
 //! rights. A wait for a lock, which returns no data, ends only with its user's permission.
 
 mod authenticator;
+mod entry;
 pub(crate) mod expiring;
 mod table;
 mod tokens;
@@ -17,7 +18,8 @@ mod users;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub use authenticator::{Authenticator, ETCD_TOKEN, TokenUse, ended_by, load_tokens};
+pub use authenticator::{Authenticator, ETCD_TOKEN, PROTOCOLS, TokenUse, ended_by, load_tokens};
+pub use entry::{AdminTokens, Channel, Entry};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use kv_api::{ApiResponse, Operation, Refusal, Row, Value};
@@ -173,7 +175,7 @@ impl Grant {
     #[must_use]
     pub fn of_member() -> Self {
         let rights = TokenRights {
-            name: "member".to_owned(),
+            name: "the group".to_owned(),
             owner: Owner::of("\0member"),
             rules: vec![(Level::Admin, "".into())],
             users: None,
@@ -181,6 +183,14 @@ impl Grant {
         Self {
             granted: Some(rights),
             ..Self::EVERYTHING
+        }
+    }
+
+    /// The rights of the group's admin token.
+    fn of_admin(credential: &Credential) -> Self {
+        Self {
+            credential: Some(credential.clone()),
+            ..Self::of_member()
         }
     }
 

@@ -8,7 +8,7 @@ use kv_core::Policy;
 use operator_api::config::{KvConflictPolicy, KvSettings};
 use tokio::sync::watch;
 
-use crate::requests::access::Tokens;
+use crate::requests::access::{AdminTokens, Entry, Tokens};
 use crate::requests::budget::Budget;
 use crate::requests::metrics::Metrics;
 
@@ -21,6 +21,10 @@ pub struct LiveSettings {
     pub quota_bytes: u64,
     /// The clients' tokens. Without them, every client has all rights.
     pub tokens: Option<Reloadable<Tokens>>,
+    /// Whether the store is closed.
+    pub entry: Entry,
+    /// The group's admin tokens. Only the value at the start counts.
+    pub admin: Option<Arc<dyn AdminTokens>>,
 }
 
 impl LiveSettings {

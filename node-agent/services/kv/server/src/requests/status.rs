@@ -63,6 +63,12 @@ impl StatusHandle {
         }
     }
 
+    /// Ends the streams of an admin token that is no longer valid.
+    pub fn note_rotation(&self) {
+        self.authenticator()
+            .inspect(|authenticator| authenticator.note_change());
+    }
+
     /// Raises or clears the access alarm for a tokens file that the service does not read itself.
     pub fn report_tokens_file(&self, alarm: Option<String>) {
         if let Some(authenticator) = self.authenticator()

@@ -18,7 +18,7 @@ use replication::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::{TlsAcceptor, rustls};
+use tokio_rustls::{LazyConfigAcceptor, rustls};
 use tracing::debug;
 
 use super::http2;
@@ -26,9 +26,14 @@ use super::layers::Layers;
 use crate::etcd::WebSocketSession;
 use crate::native::NativeApi;
 use crate::requests::Handles;
-use crate::requests::access::CLIENT_ADDRESS;
+use crate::requests::access::{CLIENT_ADDRESS, Channel};
 use crate::requests::budget::EvictionSignal;
-use crate::transport::http::{ConnectionSignals, HttpResponse, without_body};
+use crate::transport::http::{ConnectionSignals, HttpResponse, complete, without_body};
+
+/// Where anyone gets the certificate of the CA that a closed store has made.
+pub const CA_PATH: &str = "/ca.pem";
+/// The first byte of a TLS connection (RFC 8446 §5.1).
+const TLS_HANDSHAKE: u8 = 22;
 
 /// Timeout for a request's headers, and for the idle time between two requests on a connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
@@ -58,6 +63,7 @@ pub(super) struct ClientConnection {
     /// The common name of the client's certificate; empty if it has none, and `None` without a certificate.
     name: Option<Arc<str>>,
     certificate: Option<Arc<CertificateDer<'static>>>,
+    channel: Channel,
     /// The client's IP address, for the audit log.
     address: HeaderValue,
 }
@@ -75,6 +81,7 @@ impl ClientConnection {
             is_full: false,
             name: None,
             certificate: None,
+            channel: Channel::Plain,
             address: HeaderValue::from_static(""),
         }
     }
@@ -93,10 +100,13 @@ impl ClientConnection {
                 "the page's origin is not in corsOrigins",
             ));
         }
-        if !crate::etcd::is_probe_path(request.uri().path())
-            && let Err(why) = self.handles.cluster.replica().await_rules().await
-        {
-            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why.to_string()));
+        if !crate::etcd::is_probe_path(request.uri().path()) {
+            if let Err(why) = self.handles.cluster.replica().await_rules().await {
+                return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why.to_string()));
+            }
+            self.handles
+                .authenticator
+                .enter(self.channel, request.headers())?;
         }
         // The handshake may be older than the rules, for example on a member that was still joining.
         if let Err(why) = self.check_hostname() {
@@ -114,6 +124,7 @@ impl ClientConnection {
         let settings = self.handles.limits.settings();
         let allowed = &settings.limits.allowed_client_hostnames;
         if allowed.is_empty()
+            || self.channel == Channel::AdminTls
             || self
                 .certificate
                 .as_ref()
@@ -151,6 +162,12 @@ impl ClientConnection {
         let is_head = request.method() == Method::HEAD;
         let response = match self.admit(request).await {
             Err(refusal) => crate::native::http::refused(&refusal),
+            Ok(Admitted(request))
+                if request.uri().path() == CA_PATH
+                    && let Some(ca) = self.handles.authenticator.ca() =>
+            {
+                complete(StatusCode::OK, "application/x-pem-file", ca.to_string())
+            }
             Ok(Admitted(request)) if crate::etcd::is_json_path(request.uri().path()) => {
                 crate::etcd::serve_json(&self.handles, &self.signals, request).await
             }
@@ -164,10 +181,11 @@ impl Serve for ClientConnection {
     async fn serve(mut self, stream: TcpStream, is_full: bool) {
         let eviction = EvictionSignal::default();
         (self.is_full, self.signals.eviction) = (is_full, eviction.clone());
-        let address = stream
-            .peer_addr()
-            .ok()
-            .and_then(|peer| peer.ip().to_canonical().to_string().try_into().ok());
+        let peer = stream.peer_addr().ok().map(|peer| peer.ip().to_canonical());
+        if peer.is_some_and(|peer| peer.is_loopback()) {
+            self.channel = Channel::Loopback;
+        }
+        let address = peer.and_then(|peer| peer.to_string().try_into().ok());
         self.address = address.unwrap_or(self.address);
         let replica = self.handles.cluster.replica().clone();
         tokio::select! {
@@ -179,26 +197,51 @@ impl Serve for ClientConnection {
     }
 }
 
-/// Performs the TLS handshake if one is configured, and serves the HTTP version that the client chose.
+/// Serves a connection with or without TLS, as the client and the option `tls` ask.
 async fn negotiate(stream: TcpStream, client: ClientConnection) {
-    let Some(tls) = client.handles.authenticator.tls() else {
-        return match tokio::time::timeout(HEADER_TIMEOUT, http2::has_preface(&stream)).await {
-            Ok(Ok(true)) => http2::serve(stream, client).await,
-            Ok(Ok(false)) => serve_http1(stream, client).await,
-            // The client has disconnected, or sent nothing before the timeout.
-            Ok(Err(_)) | Err(_) => {}
-        };
+    if client.handles.authenticator.has_own_certificate() {
+        return serve_tls(stream, client).await;
+    }
+    let opening = async {
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        std::io::Result::Ok((first == [TLS_HANDSHAKE], http2::has_preface(&stream).await?))
     };
+    match tokio::time::timeout(HEADER_TIMEOUT, opening).await {
+        Ok(Ok((true, _))) => serve_tls(stream, client).await,
+        Ok(Ok((_, true))) => http2::serve(stream, client).await,
+        Ok(Ok(_)) => serve_http1(stream, client).await,
+        // The client has disconnected, or sent nothing before the timeout.
+        Ok(Err(_)) | Err(_) => {}
+    }
+}
+
+/// Performs the TLS handshake, and serves the HTTP version that the client chose.
+async fn serve_tls(stream: TcpStream, client: ClientConnection) {
     let is_own_machine =
         stream.peer_addr().ok().map(|peer| peer.ip()) == stream.local_addr().ok().map(|own| own.ip());
-    let handshake = TlsAcceptor::from(tls).accept(stream);
+    let authenticator = &client.handles.authenticator;
+    let handshake = async {
+        let started = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+        let of_admin = started
+            .client_hello()
+            .server_name()
+            .and_then(|name| authenticator.admin_tls(name));
+        let (channel, tls) = match (of_admin, authenticator.tls()) {
+            (Some(tls), _) => (Channel::AdminTls, Arc::new(tls)),
+            (None, Some(tls)) => (Channel::Tls, tls),
+            (None, None) => return Err(std::io::Error::other("the store has no certificate")),
+        };
+        Ok((started.into_stream(tls).await?, channel))
+    };
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(stream)) => {
+        Ok(Ok((stream, channel))) => {
             let session = stream.get_ref().1;
             let own = session.peer_certificates().and_then(<[_]>::first);
             let name = own.map(|own| Arc::<str>::from(common_name(own).unwrap_or_default()));
             let client = ClientConnection {
                 name,
+                channel,
                 certificate: own.cloned().map(Arc::new),
                 ..client
             };

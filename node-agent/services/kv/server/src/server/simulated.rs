@@ -112,6 +112,8 @@ impl Front {
                 settings: Arc::new(declared),
                 quota_bytes: u64::MAX,
                 tokens: None,
+                entry: crate::server::Entry::Open,
+                admin: None,
             },
             retention: retention.map(with_planted_bugs),
             outbox_file,

@@ -607,6 +607,8 @@ impl Group {
         kv_server::server::LiveSettings {
             settings: settings.into(),
             quota_bytes: self.quota_bytes,
+            entry: kv_server::server::Entry::Open,
+            admin: None,
             tokens: tokens.map(|file| kv_server::server::load_tokens(file.into()).unwrap()),
         }
     }

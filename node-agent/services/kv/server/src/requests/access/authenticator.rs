@@ -25,12 +25,15 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use super::{Authorization, Credential, Grant, SCHEME, TokenTable, Tokens, users};
+use super::{
+    AdminTokens, Authorization, Channel, Credential, Entry, Grant, SCHEME, TokenDigest, TokenTable, Tokens,
+    users,
+};
 use crate::requests::peer::GroupTokens;
 use crate::requests::{LiveSettings, Upstream};
 
 /// The ALPN protocols offered to clients.
-const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
+pub const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
 
 /// How often a busy member looks for changed users, to end idle streams that have lost their rights.
 const USERS_CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -55,7 +58,10 @@ pub struct Authenticator {
     tokens: watch::Sender<Option<Reloadable<Tokens>>>,
     /// Why the member's own tokens file is invalid, while the tokens in force come from the group's configuration.
     pub(crate) file_alarm: watch::Sender<Option<String>>,
+    /// The certificate of the option `tls`. It takes the place of the one in `entry`.
     certificate: Option<Certificate>,
+    entry: watch::Sender<Entry>,
+    admin: Option<Arc<dyn AdminTokens>>,
     /// On an edge cache, the upstream group, whose tokens apply too; `None` on a member.
     upstream: Option<Arc<dyn Upstream>>,
     /// Prefix of the internal `Authorization` header that carries the name from a client's certificate. It is random
@@ -98,6 +104,8 @@ impl Authenticator {
             tokens: watch::Sender::new(None),
             file_alarm: watch::Sender::new(None),
             certificate,
+            entry: watch::Sender::default(),
+            admin: live.admin.clone(),
             changed,
             generation: Arc::default(),
             token_ttl: watch::Sender::default(),
@@ -121,11 +129,35 @@ impl Authenticator {
 
     pub(crate) fn replace_tokens(&self, live: &LiveSettings) {
         self.tokens.send_replace(live.tokens.clone());
+        self.entry.send_replace(live.entry.clone());
         let seconds = live.settings.limits.user_token_seconds;
         self.token_ttl
             .send_replace(seconds.map(|seconds| Duration::from_secs(seconds.get().into())));
+        self.note_change();
+    }
+
+    /// Makes running requests and streams look their rights up again.
+    pub(crate) fn note_change(&self) {
         self.generation.fetch_add(1, Ordering::SeqCst);
         self.changed.send_replace(());
+    }
+
+    /// Checks that the store takes a request over `channel`.
+    pub(crate) fn enter(&self, channel: Channel, headers: &HeaderMap) -> Result<(), Refusal> {
+        let lacks_certificate = channel == Channel::AdminTls
+            && self.proof.is_some()
+            && !Credential::bearer(headers).is_some_and(|credential| self.is_admin(&credential));
+        self.entry.borrow().admit(channel, lacks_certificate)
+    }
+
+    fn is_admin(&self, credential: &Credential) -> bool {
+        let (Credential::Token(digest), Some(admin)) = (credential, &self.admin) else {
+            return false;
+        };
+        admin
+            .tokens()
+            .iter()
+            .any(|token| TokenDigest::of(token.as_bytes()).is(digest))
     }
 
     /// How long a user's new token is valid; `None` if it does not expire.
@@ -177,8 +209,11 @@ impl Authenticator {
     /// file allow.
     fn grant_to(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
         let generation = Some(self.generation.load(Ordering::SeqCst));
-        self.look_up(credential)
-            .map(|grant| Grant { generation, ..grant })
+        let found = self.look_up(credential).or_else(|refusal| {
+            let admin = credential.filter(|credential| self.is_admin(credential));
+            admin.map(Grant::of_admin).ok_or(refusal)
+        });
+        found.map(|grant| Grant { generation, ..grant })
     }
 
     fn look_up(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
@@ -441,7 +476,28 @@ impl Authenticator {
 
     /// The TLS configuration for new connections; `None` if clients use plain TCP.
     pub fn tls(&self) -> Option<Arc<ServerConfig>> {
-        self.certificate.as_ref().map(Certificate::config)
+        match (&self.certificate, &*self.entry.borrow()) {
+            (Some(certificate), _) | (None, Entry::Closed { certificate, .. }) => Some(certificate.config()),
+            (None, Entry::Open | Entry::Pending) => None,
+        }
+    }
+
+    /// Whether the option `tls` is set, so that the ports speak nothing else.
+    pub(crate) const fn has_own_certificate(&self) -> bool {
+        self.certificate.is_some()
+    }
+
+    /// See [`AdminTokens::tls`].
+    pub(crate) fn admin_tls(&self, server_name: &str) -> Option<ServerConfig> {
+        self.admin.as_ref()?.tls(server_name)
+    }
+
+    /// The CA of the certificate in use, if the group has made that.
+    pub(crate) fn ca(&self) -> Option<Arc<str>> {
+        match (&self.certificate, &*self.entry.borrow()) {
+            (None, Entry::Closed { ca, .. }) => Some(ca.clone()),
+            _ => None,
+        }
     }
 
     /// Why a changed file was rejected, or why an edge cache lacks its group's tokens; `None` if there is no problem.
@@ -474,7 +530,8 @@ impl Authenticator {
         serde_json::json!({
             "tokens": tokens,
             "users": users,
-            "tls": self.certificate.is_some(),
+            "tls": self.tls().is_some(),
+            "ownCa": self.ca().is_some(),
             "alarm": self.alarm(),
         })
     }
