@@ -28,7 +28,9 @@ mod upgrade;
 pub use crate::config::{Durability, LogFormat, Timing};
 pub use crate::services::KINDS;
 pub use crate::services::adc::resource::{AdcHub, AdcHubSpec, AdcUsersSpec};
-pub use crate::services::kv::resource::{KvCacheSpec, KvCluster, KvClusterSpec, KvTlsSpec, KvTokensSpec};
+pub use crate::services::kv::resource::{
+    KvCacheSpec, KvCluster, KvClusterAccess, KvClusterSpec, KvTlsSpec, KvTokensSpec,
+};
 pub use crate::services::tftp::resource::{
     ConfigMapFiles, ConfigMapKey, DirectoryFiles, HttpFile, TftpCacheSpec, TftpCluster, TftpClusterSpec,
     TftpHttpSpec, TftpSource, TftpSourceType, VolumeFiles,

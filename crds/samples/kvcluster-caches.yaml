@@ -1,6 +1,6 @@
 # A key-value store with an edge cache at a branch office. Its members run on nodes with the label `site: main`, the
-# cache on one with `site: harbour`. `curl http://branches-cache-harbour:2390/v1/kv/colour?consistent=false` reads from
-# the cache, even while the WAN link is down.
+# cache on one with `site: harbour`. The Service `branches-cache-harbour` serves reads with `consistent=false` from the
+# cache, even while the WAN link is down.
 apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata:

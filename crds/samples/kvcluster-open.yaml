@@ -4,6 +4,7 @@ kind: KvCluster
 metadata:
   name: settings
 spec:
+  access: Open
   replicas: 3
   limits:
     valueBytesMax: 1Mi

@@ -1,13 +1,12 @@
-# A key-value store that speaks TLS and admits only its KvUsers. The operator writes the endpoint, CA and credentials of
-# the user `shop` into the Secret `shop`. A pod takes it with `envFrom`, and mounts it at /etc/quorate/kv.
+# A key-value store, which speaks TLS and admits only its KvUsers. The operator writes the endpoint, CA and credentials of
+# each user into a Secret of its name: `store-app` for all keys, and `shop` for one prefix. A pod takes such a Secret with
+# `envFrom`, and mounts it at /etc/quorate/kv.
 apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata:
   name: store
 spec:
   replicas: 3
-  clientTls: {}
-  tokens: {}
 ---
 apiVersion: quorate.dev/v1alpha1
 kind: KvUser

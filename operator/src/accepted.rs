@@ -40,7 +40,7 @@ pub(crate) async fn in_force<K: Group>(
         Decoded::Whole(resource) => admit(resource, settings)
             .map_err(|why| why.to_string())
             .map(|group| InForce {
-                resource: resource.clone(),
+                resource: with_defaults(resource.clone(), false),
                 group,
                 held_back: None,
                 losses: Vec::new(),
@@ -52,7 +52,11 @@ pub(crate) async fn in_force<K: Group>(
         copy.as_ref()
             .is_some_and(|record| generation_of(record) == watched.meta().generation)
     };
-    if why.is_none() && is_recorded(copy) {
+    let lacks_statement = |copy: &Option<ConfigMap>| match watched {
+        Decoded::Whole(resource) => resource.lacks_statement(&spec_of(copy.as_ref()?)?),
+        Decoded::Partly(_) => None,
+    };
+    if why.is_none() && is_recorded(copy) && lacks_statement(copy).is_none() {
         return Ok(own);
     }
     let api: Api<ConfigMap> = Api::namespaced(client.clone(), &watched.namespace().unwrap_or_default());
@@ -61,6 +65,7 @@ pub(crate) async fn in_force<K: Group>(
     let last = copy
         .as_ref()
         .and_then(|record| last_valid(watched, record, settings));
+    why = why.or_else(|| lacks_statement(copy));
     if let (Ok(own), None, false) = (&mut own, &why, is_recorded(copy)) {
         let stored = stored::<K>(client, watched.meta()).await?;
         let spec = |of: &InForce<K>| json!(of.resource)["spec"].take();
@@ -103,16 +108,23 @@ pub(crate) async fn stored<K: Group>(client: &Client, meta: &ObjectMeta) -> kube
     ))
 }
 
+fn with_defaults<K: Group>(mut resource: K, is_recorded: bool) -> K {
+    resource.state_defaults(is_recorded);
+    resource
+}
+
+fn spec_of(record: &ConfigMap) -> Option<Value> {
+    serde_json::from_str(record.data.as_ref()?.get(SPEC_KEY)?).ok()
+}
+
 fn generation_of(record: &ConfigMap) -> Option<i64> {
     record.data.as_ref()?.get(GENERATION_KEY)?.parse().ok()
 }
 
 fn last_valid<K: Group>(watched: &Decoded<K>, record: &ConfigMap, settings: &Settings) -> Option<InForce<K>> {
-    let data = record.data.as_ref()?;
-    let spec: Value = serde_json::from_str(data.get(SPEC_KEY)?).ok()?;
-    let generation: i64 = generation_of(record)?;
+    let (spec, generation) = spec_of(record).zip(generation_of(record))?;
     let object = json!({"metadata": watched.meta(), "spec": spec, "status": watched.reported()});
-    let mut resource: K = serde_json::from_value(object).ok()?;
+    let mut resource: K = with_defaults(serde_json::from_value(object).ok()?, true);
     resource.meta_mut().generation = Some(generation);
     let group = validate(&resource, settings).ok()?;
     is_of_group(record, &group).then(|| InForce {

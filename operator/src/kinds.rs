@@ -63,6 +63,20 @@ pub(crate) trait Group:
         None
     }
 
+    /// Why this resource waits for a statement, if its group runs by the `recorded` spec.
+    fn lacks_statement(&self, _recorded: &serde_json::Value) -> Option<String> {
+        None
+    }
+
+    /// States the defaults that have changed between releases, so that a record of the spec keeps its meaning.
+    /// `is_recorded` is whether the spec comes from such a record.
+    fn state_defaults(&mut self, _is_recorded: bool) {}
+
+    /// Whether the operator creates a store's first `KvUser`.
+    fn has_default_user(&self) -> bool {
+        false
+    }
+
     /// The certificate of a store's client ports, if they use TLS.
     fn server_certificate(&self) -> Option<ServerCertificate> {
         None

@@ -36,7 +36,14 @@ impl Lost {
     /// What is lost from one spec to the next. Each comes with its validated form.
     pub(crate) fn between(before: (&Value, &Validated), after: (&Value, &Validated)) -> Vec<Self> {
         let [current, next] = [before.1, after.1].map(|group| GroupConfig::of_whole_file(&group.agent));
-        Self::of((before.0, &current), (after.0, &next))
+        let mut lost = Self::of((before.0, &current), (after.0, &next));
+        // A closed store has these fields by default. Only `access` takes a default away, and that states it.
+        lost.retain(|Self(lapse)| match lapse.field.as_str() {
+            "tokens" => at(before.0, "tokens").is_some(),
+            "clientTls" => after.0["access"] != "Closed",
+            _ => true,
+        });
+        lost
     }
 
     fn of(before: (&Value, &GroupConfig), after: (&Value, &GroupConfig)) -> Vec<Self> {

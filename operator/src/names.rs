@@ -139,6 +139,11 @@ pub(crate) fn no_tokens_config_map(resource: &str) -> String {
     format!("{resource}-config-no-tokens")
 }
 
+/// The first `KvUser` of the store of this name, and its Secret.
+pub(crate) fn default_user(resource: &str) -> String {
+    format!("{resource}-app")
+}
+
 /// The ConfigMap with the last valid spec of the resource of this name.
 pub(crate) fn accepted_config_map(resource: &str) -> String {
     format!("{resource}-config-accepted")

@@ -30,7 +30,7 @@ use super::record::{RecordStatus, cluster_stays, name_fits};
 #[x_kube(validation = cluster_stays())]
 #[non_exhaustive]
 pub struct KvUserSpec {
-    /// The `KvCluster` of this namespace. It must have `tokens`. Immutable.
+    /// The `KvCluster` of this namespace. It must be closed, or have `tokens`. Immutable.
     pub cluster: LocalName,
     /// What the user may do, 1 to 32 entries.
     #[schemars(length(min = 1, max = 32))]

@@ -52,7 +52,7 @@ spec: {replicas: 3, service: {type: NodePort}}
 apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata: {name: settings}
-spec: {replicas: 3, service: {type: NodePort}}
+spec: {access: Open, replicas: 3, service: {type: NodePort}}
 "#;
 
 /// A trial that fails for a reason other than its injected fault is discarded. More than this many abort the run.

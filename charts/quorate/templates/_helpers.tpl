@@ -99,6 +99,10 @@ yes
 - apiGroups: [quorate.dev]
   resources: [bootdevices, bootprofiles, kvusers]
   verbs: [patch]
+# The first user of a store that names no credentials.
+- apiGroups: [quorate.dev]
+  resources: [kvusers]
+  verbs: [create]
 # Scheduled backups and their Jobs.
 - apiGroups: [quorate.dev]
   resources: [quoratebackups]

@@ -43,6 +43,7 @@ apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata: {name: settings}
 spec:
+  access: Open
   timing: Edge
   service: {type: NodePort}
 "#;

@@ -11,6 +11,7 @@ apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata: {name: good}
 spec:
+  access: Open
   replicas: 1
   drainSeconds: 0
   storage: {size: 256Mi}

@@ -83,7 +83,8 @@ fn cache_serves_when_all_members_are_gone() -> anyhow::Result<()> {
 #[test]
 fn kv_cache_reads_and_queues_writes_when_all_members_are_gone() -> anyhow::Result<()> {
     ClusterTest::shared("kv-caches").run(|space, _operator| {
-        let _branches = KvCluster::apply(space, "branches", &at_one_place(KEYS, space.cluster()))?;
+        let open = KEYS.replace("\nspec:\n", "\nspec:\n  access: Open\n");
+        let _branches = KvCluster::apply(space, "branches", &at_one_place(&open, space.cluster()))?;
         let client = ClientPod::start(space, "client", None)?;
         let ask = |arguments: &[&str]| -> anyhow::Result<Value> {
             let answer = client.run(&[&["curl", "-sS", "--max-time", "20"], arguments].concat())?;

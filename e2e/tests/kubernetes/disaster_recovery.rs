@@ -13,7 +13,7 @@ const STORE: &str = r#"
 apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata: {name: s}
-spec: {timing: Edge, drainSeconds: 0, storage: {size: 256Mi}}
+spec: {access: Open, timing: Edge, drainSeconds: 0, storage: {size: 256Mi}}
 "#;
 
 /// Runs `kubectl quorate` in the namespace. Returns whether it succeeded, and all that it printed.

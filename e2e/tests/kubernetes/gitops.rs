@@ -14,6 +14,7 @@ apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata: {name: settings}
 spec:
+  access: Open
   image: {{ .Values.image | quote }}
   imagePullPolicy: Never
   hibernate: {{ .Values.hibernate }}

@@ -14,6 +14,7 @@ apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata: {name: settings}
 spec:
+  access: Open
   timing: Edge
   scheduling: {spread: Preferred}
   storage: {size: 256Mi, labels: {example.com/backup: daily}, annotations: {example.com/owner: racks}}

@@ -68,6 +68,44 @@ fn sample_becomes_ready_and_its_leader_is_killed_under_load() -> anyhow::Result<
     })
 }
 
+#[test]
+fn bare_store_admits_only_its_first_user_and_an_open_one_is_held_until_it_states_its_access()
+-> anyhow::Result<()> {
+    ClusterTest::shared("kv-closed").run(|space, _operator| {
+        let spec = json!({"access": null, "replicas": 1, "drainSeconds": 0});
+        let store = KvCluster::apply(space, "store", &manifest("KvCluster", "store", &spec))?;
+        let mount = |pod: &mut serde_json::Value| {
+            pod["volumes"] = json!([{"name": "kv", "secret": {"secretName": "store-app"}}]);
+            pod["containers"][0]["volumeMounts"] = json!([{"name": "kv", "mountPath": "/kv"}]);
+        };
+        let client = ClientPod::start_with(space, "client", mount)?;
+        let put = |how: &str| {
+            client.run(&[
+                "sh",
+                "-c",
+                &format!("curl -fsS -m 20 -X PUT -d red {how}:2390/v1/kv/colour"),
+            ])
+        };
+        eventually("the first user writes", DEADLINE, || {
+            took(&put(
+                r#"--cacert /kv/ca.crt --oauth2-bearer "$(cat /kv/token)" https://store"#,
+            )?)
+        })?;
+        ensure!(put("--insecure https://store").is_err() && put("http://store").is_err());
+        let read = space.kubectl(&["exec", "store-0", "--", "quorate-agent", "kv", "get", "colour"])?;
+        assert_eq!(read, "red");
+
+        store.change(&json!({"access": "Open"}))?;
+        eventually("a stranger writes", DEADLINE, || took(&put("http://store")?))?;
+        space.patch("kvcluster", "store", &json!({"spec": {"access": null}}))?;
+        space.await_object("kvcluster", "store", DEADLINE, |store| {
+            ensure!(store["status"].to_string().contains("set `access`"), "{store}");
+            Ok(())
+        })?;
+        took(&put("http://store")?).map(drop)
+    })
+}
+
 /// The operator deletes a leader's pod as soon as another member leads, which may be before the EndpointSlice names the
 /// new leader.
 #[test]

@@ -19,7 +19,7 @@ spec: {replicas: 3, timing: Edge, service: {ipFamilies: [IPv4, IPv6]}}
 apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata: {name: settings}
-spec: {replicas: 3, timing: Edge, service: {type: NodePort, ipFamilies: [IPv6]}}
+spec: {access: Open, replicas: 3, timing: Edge, service: {type: NodePort, ipFamilies: [IPv6]}}
 "#;
 
 /// Formats an address for a URL, with IPv6 in brackets.

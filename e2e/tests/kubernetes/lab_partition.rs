@@ -12,7 +12,7 @@ const SETTINGS: &str = r#"
 apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata: {name: settings}
-spec: {replicas: 3, timing: Edge}
+spec: {access: Open, replicas: 3, timing: Edge}
 "#;
 
 /// A curl command that prints the JSON response on its last line, or null if there was none.

@@ -18,7 +18,7 @@ spec: {replicas: 3, timing: Edge}
 apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata: {name: settings}
-spec: {replicas: 3, timing: Edge}
+spec: {access: Open, replicas: 3, timing: Edge}
 ---
 apiVersion: quorate.dev/v1alpha1
 kind: AdcHub

@@ -13,6 +13,7 @@ apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata: {name: settings}
 spec:
+  access: Open
   replicas: 1
   timing: Edge
   service: {type: NodePort}

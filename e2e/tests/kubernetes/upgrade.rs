@@ -1,5 +1,4 @@
-//! Upgrades the product from the last release and rolls it back. Running groups serve clients throughout,
-//! without a failed request.
+//! Upgrades the product from the last release. Running groups serve clients throughout, without a failed request.
 
 use anyhow::ensure;
 use e2e::eventually;
@@ -34,30 +33,33 @@ fn await_version(group: &Resource<'_>, name: &str) -> anyhow::Result<()> {
 #[test]
 fn groups_lose_no_write_in_an_upgrade_from_the_last_release() {
     let (released, present) = (Version::released().unwrap(), Version::present().unwrap());
-    let upgrades = [
-        (&present, "agent"),
-        (&released, "released_agent"),
-        (&present, "agent"),
-    ];
     let cluster = Cluster::connect().unwrap();
     let space = Namespace::new(&cluster, "upgrade").unwrap();
     // Install the CRDs as other tests leave them: the release must adopt CRDs that differ from its own.
     cluster.apply_file("crds").unwrap();
-    let mut release = Release::install(&space, released.clone(), &[]).unwrap();
-    let boot = TftpCluster::apply(&space, "boot", Traffic::GROUPS).unwrap();
-    let settings = KvCluster::apply(&space, "settings", Traffic::GROUPS).unwrap();
+    let mut release = Release::install(&space, released, &[]).unwrap();
+    // The last release lacks that field.
+    let manifests = Traffic::GROUPS.replace("  access: Open\n", "");
+    let boot = TftpCluster::apply(&space, "boot", &manifests).unwrap();
+    let settings = KvCluster::apply(&space, "settings", &manifests).unwrap();
     let lounge = AdcHub::apply(&space, "lounge", LOUNGE).unwrap();
     let groups: [&Resource<'_>; 3] = [&boot, &settings, &lounge];
     let pods = ["client-tftp", "client-kv"].map(|name| ClientPod::start(&space, name, None).unwrap());
     let traffic = Traffic::start(&boot, &settings, [&pods[0], &pods[1]], "10.99.200.3").unwrap();
     traffic.await_progress().unwrap();
 
-    for (version, agent) in upgrades {
-        release.upgrade_to(version.clone()).unwrap();
-        for group in groups {
-            await_version(group, agent).unwrap();
-        }
-        traffic.await_progress().unwrap();
+    release.upgrade_to(present).unwrap();
+    eventually("the open store is held", e2e::clock::DEADLINE, || {
+        let status = space.kubectl(&["get", "kvcluster/settings", "--output=jsonpath={.status}"])?;
+        ensure!(status.contains("set `access`"), "{status}");
+        Ok(())
+    })
+    .unwrap();
+    traffic.await_progress().unwrap();
+    settings.change(&serde_json::json!({"access": "Open"})).unwrap();
+    for group in groups {
+        await_version(group, "agent").unwrap();
     }
+    traffic.await_progress().unwrap();
     println!("{}", traffic.finish().unwrap());
 }

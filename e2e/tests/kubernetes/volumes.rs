@@ -10,6 +10,7 @@ apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata: {name: settings}
 spec:
+  access: Open
   replicas: 1
   timing: Edge
   drainSeconds: 0

@@ -1,4 +1,4 @@
-//! Reads and writes the Secret of a `KvUser`. Does I/O.
+//! Creates a store's first `KvUser`, and reads and writes the Secret of each. Does I/O.
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, Patch, PatchParams};
@@ -10,6 +10,18 @@ use super::{Apply, post};
 use crate::build::kv_user::{KEYS, labels};
 use crate::names::MANAGER;
 use crate::ownership::{NotOurs, is_owned};
+
+/// Creates a user, unless one has its name.
+pub(crate) async fn create(client: &Client, user: &KvUser) -> Result<(), Apply> {
+    let api = Api::<KvUser>::namespaced(client.clone(), &user.namespace().unwrap_or_default());
+    match api.create(&post(), user).await {
+        Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
+        created => created.map(drop).map_err(|source| Apply::Api {
+            what: format!("creating the KvUser {}", user.name_any()),
+            source,
+        }),
+    }
+}
 
 /// The user's Secret; `None` if there is none.
 ///

@@ -1,4 +1,4 @@
-//! The Secret of a `KvUser`, which is also where the operator keeps its passwords.
+//! A store's first `KvUser`, and the Secret of each, which is also where the operator keeps its passwords.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Resource as _, ResourceExt as _};
 use operator_api::resources::KvUser;
 
-use crate::names::MANAGER;
+use crate::names::{MANAGER, default_user};
 use crate::plan::kv_users::{Credentials, token_name};
+use crate::validate::Validated;
 
 /// All keys that the Secret may have.
 pub(crate) const KEYS: [&str; 7] = [ENDPOINTS, USER, PASSWORD, CA_FILE, CA, TOKEN, PREVIOUS];
@@ -29,6 +30,17 @@ const ROTATION_ANNOTATION: &str = "quorate.dev/rotation";
 const FORMER_ROTATION_ANNOTATION: &str = "quorate.dev/former-rotation";
 /// When the password took the place of the previous one, in Unix seconds.
 const ROTATED_ANNOTATION: &str = "quorate.dev/rotated-at";
+
+/// The user of a store that names no credentials. It may write all keys. The operator only creates it, so an administrator
+/// may change it.
+pub(crate) fn default(group: &Validated) -> KvUser {
+    let store = &group.names.resource;
+    let user = serde_json::json!({
+        "metadata": {"name": default_user(store), "namespace": group.names.namespace, "ownerReferences": [group.owner]},
+        "spec": {"cluster": {"name": store}, "grants": [{"prefix": "", "access": "Write"}]},
+    });
+    serde_json::from_value(user).expect("these fields are a KvUser")
+}
 
 /// The Secret of a user, for a store at `url` whose certificate is signed by `ca`.
 pub(crate) fn secret(user: &KvUser, credentials: &Credentials, url: &str, ca: Option<&str>) -> Secret {

@@ -7,7 +7,9 @@ use k8s_openapi::api::core::v1::{ConfigMapVolumeSource, Volume};
 use kube::ResourceExt as _;
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, KvSettings, ServiceSettings};
-use operator_api::resources::{CommonSpec, KvCluster, LocalName, ResourceStatus, RestoreSpec, SecretKeyRef};
+use operator_api::resources::{
+    CommonSpec, KvCluster, KvClusterAccess, LocalName, ResourceStatus, RestoreSpec, RestoreType, SecretKeyRef,
+};
 
 use super::{
     Caches, ClientPort, Group, Invalid, Mount, ServerCertificate, StoredFile, client_tls_mount, restore,
@@ -29,22 +31,42 @@ impl Group for KvCluster {
     fn service_config(&self, listen: IpAddr) -> Result<ServiceSettings, Invalid> {
         let at = |port| SocketAddr::new(listen, port);
         let member_port = shifted(&self.spec.group.service, MEMBER_PORT);
-        let client_tls = self.spec.client_tls.as_ref();
         let mut config = KvSettings::at(at(ClientPort::of(self)?.pod_port), at(member_port));
         config.limits = self.spec.limits.clone();
         config.conflicts = self.spec.conflicts.clone();
-        config.tokens_file = self
-            .spec
-            .tokens
-            .as_ref()
-            .map(|_| Path::new(TOKENS_DIR).join(TOKENS_KEY));
-        config.tls = server_tls(client_tls.map(|tls| &tls.secret_ref));
-        config.client_ca_file = client_tls
-            .and_then(|tls| tls.client_ca_secret_ref.as_ref())
-            .map(|_| Path::new(CLIENT_CA_DIR).join(CLIENT_CA_KEY));
+        config.tokens_file = has_tokens(self).then(|| Path::new(TOKENS_DIR).join(TOKENS_KEY));
+        config.tls = server_tls(certificate_secret(self).as_ref());
+        config.client_ca_file = client_ca(self).map(|_| Path::new(CLIENT_CA_DIR).join(CLIENT_CA_KEY));
 
         config.validate().map_err(Invalid::Service)?;
         Ok(ServiceSettings::Kv(config))
+    }
+
+    /// The operator cannot see whether a file to restore is an etcd snapshot without users.
+    fn flaw(&self) -> Option<String> {
+        let is_file = self
+            .restore_from()
+            .is_some_and(|from| from.type_ != RestoreType::Archive);
+        (is_file && is_unstated(self))
+            .then(|| format!("the clients of the restored data may have no credential: {STATE_IT}"))
+    }
+
+    fn lacks_statement(&self, recorded: &serde_json::Value) -> Option<String> {
+        (is_unstated(self) && recorded["access"] != "Closed")
+            .then(|| format!("the store runs open, and closing it would lock its clients out: {STATE_IT}"))
+    }
+
+    fn state_defaults(&mut self, is_recorded: bool) {
+        let default = if is_recorded {
+            KvClusterAccess::Open
+        } else {
+            KvClusterAccess::Closed
+        };
+        self.spec.access.get_or_insert(default);
+    }
+
+    fn has_default_user(&self) -> bool {
+        has_tokens(self) && self.spec.tokens.is_none()
     }
 
     fn member_port(&self) -> Option<u16> {
@@ -74,11 +96,15 @@ impl Group for KvCluster {
     }
 
     fn admits_only_users(&self) -> bool {
-        self.spec.tokens.is_some() && tokens_secret(self).is_none()
+        has_tokens(self) && tokens_secret(self).is_none()
     }
 
     fn server_certificate(&self) -> Option<ServerCertificate> {
-        let tls = self.spec.client_tls.as_ref()?;
+        let tls = self
+            .spec
+            .client_tls
+            .clone()
+            .or_else(|| is_closed(self).then(Default::default))?;
         let is_issued = tls.secret_ref.is_unset();
         Some(ServerCertificate {
             secret: match is_issued {
@@ -112,19 +138,41 @@ impl Group for KvCluster {
     fn cache_mounts(&self) -> Vec<Mount> {
         let tokens = tokens_secret(self).map(|secret| secret_mount("tokens", secret, TOKENS_DIR, TOKENS_KEY));
         let tokens = tokens.or_else(|| self.admits_only_users().then(|| no_tokens_mount(self)));
-        let certificate = self.server_certificate().map(|certificate| LocalName {
-            name: certificate.secret,
-        });
-        let client_tls = self.spec.client_tls.as_ref();
-        let client_ca = client_tls.and_then(|tls| tls.client_ca_secret_ref.as_ref());
         let client_ca =
-            client_ca.map(|secret| secret_mount("client-ca", secret, CLIENT_CA_DIR, CLIENT_CA_KEY));
+            client_ca(self).map(|secret| secret_mount("client-ca", secret, CLIENT_CA_DIR, CLIENT_CA_KEY));
         tokens
             .into_iter()
-            .chain(client_tls_mount(certificate.as_ref()))
+            .chain(client_tls_mount(certificate_secret(self).as_ref()))
             .chain(client_ca)
             .collect()
     }
+}
+
+const STATE_IT: &str = "set `access` to `Open`, or to `Closed` and give each client a KvUser";
+
+fn is_closed(store: &KvCluster) -> bool {
+    store.spec.access != Some(KvClusterAccess::Open)
+}
+
+/// Whether the spec omits `access`, although that decides which clients get in.
+fn is_unstated(store: &KvCluster) -> bool {
+    let has_credentials = store.spec.tokens.is_some() || client_ca(store).is_some();
+    store.spec.access.is_none() && !(has_credentials && store.spec.client_tls.is_some())
+}
+
+/// A client's certificate is a credential too.
+fn has_tokens(store: &KvCluster) -> bool {
+    store.spec.tokens.is_some() || is_closed(store) && client_ca(store).is_none()
+}
+
+fn client_ca(store: &KvCluster) -> Option<&SecretKeyRef> {
+    store.spec.client_tls.as_ref()?.client_ca_secret_ref.as_ref()
+}
+
+fn certificate_secret(store: &KvCluster) -> Option<LocalName> {
+    store.server_certificate().map(|certificate| LocalName {
+        name: certificate.secret,
+    })
 }
 
 fn tokens_secret(store: &KvCluster) -> Option<&SecretKeyRef> {
@@ -157,3 +205,48 @@ const CLIENT_CA_DIR: &str = "/etc/quorate/client-ca";
 
 /// Key of the client CA bundle in its Secret.
 const CLIENT_CA_KEY: &str = "ca.crt";
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn store(spec: &Value) -> KvCluster {
+        serde_json::from_value(json!({"metadata": {"name": "store"}, "spec": spec})).unwrap()
+    }
+
+    /// Whether the members require TLS, and whether a token or a certificate.
+    fn requires(store: &KvCluster) -> (bool, bool) {
+        let settings = store.service_config([0, 0, 0, 0].into()).unwrap();
+        let kv = settings.store().unwrap();
+        (
+            kv.tls.is_some(),
+            kv.tokens_file.is_some() || kv.client_ca_file.is_some(),
+        )
+    }
+
+    #[test]
+    fn new_store_is_closed_and_a_recorded_one_is_held_exactly_if_that_changes_its_clients() {
+        let with_ca = json!({"clientCaSecretRef": {"name": "ca"}});
+        for tls in [Value::Null, json!({}), with_ca] {
+            for tokens in [Value::Null, json!({})] {
+                let spec = json!({"clientTls": tls, "tokens": tokens});
+                let [mut new, mut recorded] = [store(&spec), store(&spec)];
+                new.state_defaults(false);
+                recorded.state_defaults(true);
+                assert_eq!(requires(&new), (true, true), "{spec}");
+                let changes = requires(&recorded) != (true, true);
+                for record in [&spec, &json!(recorded.spec)] {
+                    assert_eq!(
+                        store(&spec).lacks_statement(record).is_some(),
+                        changes,
+                        "{record}"
+                    );
+                }
+                assert_eq!(store(&spec).lacks_statement(&json!(new.spec)), None);
+                assert_eq!(recorded.lacks_statement(&spec), None);
+            }
+        }
+    }
+}

@@ -20,6 +20,11 @@ resource! {
         validation = quota_fits()
     )]
     pub struct KvClusterSpec {
+        /// `Closed`: clients need TLS and a credential. `clientTls` and `tokens` then default to `{}`, and without `tokens`
+        /// and a client CA the operator creates the `KvUser` `NAME-app`. `Open`: only those fields restrict clients.
+        /// Default: `Closed`; a store that runs open is held until you state this field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub access: Option<KvClusterAccess>,
         /// Limits for values, clients and storage.
         #[serde(default)]
         pub limits: KvOptions,
@@ -34,11 +39,12 @@ resource! {
                 .message("prefixes in `conflicts` must be unique")
         )]
         pub conflicts: Vec<KvConflicts>,
-        /// Token authentication and authorization. With `{}`, only `KvUser` resources have access. If unset, every client
-        /// that reaches the store has full access.
+        /// Token authentication and authorization. With `{}`, only `KvUser` resources have access. If unset in an open
+        /// store, every client has full access.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub tokens: Option<KvTokensSpec>,
-        /// TLS for clients, instead of plain TCP. With `{}`, the operator issues the certificate. Default: plain TCP.
+        /// TLS for clients, instead of plain TCP. With `{}`, the operator issues the certificate. Default: `{}`, but plain TCP in
+        /// an open store.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub client_tls: Option<KvTlsSpec>,
         /// The backup to restore the new store from, as written by `kubectl quorate backup`. It is used once, at
@@ -53,6 +59,15 @@ resource! {
         #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
         pub caches: Vec<KvCacheSpec>,
     }
+}
+
+/// Whether a store admits clients without TLS and without a credential.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum KvClusterAccess {
+    /// It admits neither.
+    Closed,
+    /// It does, unless other fields or its users forbid that.
+    Open,
 }
 
 /// The edge caches at one site. Other settings, such as the image, are inherited from the members.
@@ -99,7 +114,7 @@ pub struct KvCacheSpec {
 }
 
 /// TLS for clients.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct KvTlsSpec {
@@ -124,7 +139,7 @@ pub struct KvTlsSpec {
 }
 
 /// Token authentication and authorization.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 // Server-side apply would otherwise turn `{}` into null when it removes the last field.
 #[schemars(extend("x-kubernetes-map-type" = "atomic"))]

@@ -13,6 +13,8 @@ metadata:
     helm.sh/hook-weight: "2"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
+  # The client image has no TLS, and the store holds only the greeting.
+  access: Open
   replicas: 3
   storage:
     type: Ephemeral

@@ -19,7 +19,7 @@ use crate::decoded::Decoded;
 use crate::kinds::Group;
 use crate::members::{AdminEndpoint, StepError};
 use crate::memory::{ResourceState, SECRET_FRESH_FOR, UserSecret};
-use crate::names::{NO_TOKENS, TOKENS_OPTION};
+use crate::names::{NO_TOKENS, TOKENS_OPTION, default_user};
 use crate::plan::kv_users::{Credentials, TokensFile, credentials, is_allowed};
 use crate::records::{self, Update};
 use crate::status::endpoints;
@@ -51,6 +51,14 @@ impl<K: Group> GroupReconciler<'_, K> {
         if self.context.shared.sets_finalizers(&key.namespace) {
             records::add_finalizers(client, resources.as_deref().unwrap_or_default()).await;
         }
+        let name = default_user(&key.name);
+        let is_listed = |users: &Vec<Arc<Decoded<KvUser>>>| users.iter().any(|user| user.name_any() == name);
+        let is_missing = resources.is_some() && !resources.iter().chain(&deleted).any(is_listed);
+        // Its error must not hold up a revocation.
+        let created = match is_missing && self.resource.has_default_user() {
+            true => apply::kv_user::create(client, &kv_user::default(self.group)).await,
+            false => Ok(()),
+        };
         // If there is no room for all, the oldest keep their access.
         resources.iter_mut().for_each(|all| {
             all.sort_by_key(|user| user.meta().creation_timestamp.as_ref().map(|time| time.0))
@@ -85,7 +93,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             .filter_map(|user| Update::of(&user.resource, user.standing, |_| {}));
         let updates = Vec::from_iter(updates);
         records::write(client, updates).await;
-        flaw.map_or(Ok(()), Err)
+        flaw.map_or(created, Err)
     }
 
     /// Sends the administrator's tokens and those of `users`, which is `None` while they are not listed. If the former
@@ -159,7 +167,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             // Closing the store here would lock out its other clients, and deleting the last user would open it again.
             Ok(_) if !is_closed => refused(Standing::Stalled(
                 "StoreIsOpen",
-                format!("the KvCluster {store} admits every client: set its `tokens`"),
+                format!("the KvCluster {store} admits every client: set its `access` to `Closed`"),
             )),
             Ok(user) => match self.credentials(user, memory).await {
                 Ok(credentials) => {
