@@ -18,7 +18,7 @@ pub use crate::services::adc::{
     AdcLimitOptions, AdcRate, AdcSettings,
 };
 pub use crate::services::kv::{
-    KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvConflicts, KvOptions, KvSettings, StoreAccess,
+    KV_STORAGE_BYTES_MAX, KV_USER_PREFIX, KvConflictPolicy, KvConflicts, KvOptions, KvSettings, StoreAccess,
 };
 use crate::services::options::settings;
 pub use crate::services::tftp::caches::{CacheConfig, CacheLimits};

@@ -33,6 +33,9 @@ pub(super) const DESCRIPTION: Description = Description {
 /// this size; a larger one could not be recovered.
 pub const KV_STORAGE_BYTES_MAX: Bytes = Bytes::gibi(8);
 
+/// The names of the tokens that the operator makes for `KvUser` resources start with this.
+pub const KV_USER_PREFIX: &str = "kvuser/";
+
 options! {
     /// Limits of a key-value store.
     pub struct KvOptions {

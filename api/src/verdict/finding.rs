@@ -53,6 +53,7 @@ reasons! {
     SeveralGroups: Degraded, "";
     RestartNeeded: Degraded, "restart it";
     RestoreIgnored: Degraded, "remove them, or restore with empty disks on all members at once";
+    RevokedToken: Degraded, "remove it from the file, or give it a new token";
     BackupStale: Degraded, "see why the scheduled backup fails, or turn this check off with `quorate-agent backup --max-age 0`";
     BackupLagging: Degraded, "check the archive and the link to it";
     BackupGap: Degraded, "check that all members reach the same archive; `quorate-agent backup --list` shows the recoverable periods";

@@ -1,11 +1,9 @@
 //! The passwords of `KvUser`s, and their entries in a store's tokens file. Pure.
 
+use operator_api::config::KV_USER_PREFIX;
 use operator_api::resources::{KvAccess, KvGrant, KvUserSpec};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-
-/// The start of the name of each user's tokens. It has no colon, which would end a name for `etcdctl --user`.
-const NAME_PREFIX: &str = "kvuser/";
 
 /// Maximum number of entries that members accept in a tokens file.
 const ENTRIES_MAX: usize = 1000;
@@ -39,7 +37,7 @@ pub(crate) struct TokensFile {
 
 /// The name of the tokens of the user with this name, which is also its user name for etcd's clients.
 pub(crate) fn token_name(user: &str) -> String {
-    format!("{NAME_PREFIX}{user}")
+    format!("{KV_USER_PREFIX}{user}")
 }
 
 /// The credentials that a user should have at `now`, in Unix seconds. `fresh` makes a password.
@@ -91,7 +89,7 @@ impl TokensFile {
         let is_of_user = |entry: &Value| {
             entry["name"]
                 .as_str()
-                .is_some_and(|name| name.starts_with(NAME_PREFIX))
+                .is_some_and(|name| name.starts_with(KV_USER_PREFIX))
         };
         let (of_users, own) = self.tokens.into_iter().partition(is_of_user);
         (Self { tokens: own }, Self { tokens: of_users })

@@ -12,6 +12,7 @@
 //! | `own_files.rs`, `merge.rs` | read the member's files, and decide what they ask of the group |
 //! | `closing.rs` | decides whether a store is closed |
 //! | `credentials.rs` | compares lists of tokens, users and host names |
+//! | `revocations.rs` | keeps a store's revoked tokens revoked |
 //! | `protections.rs` | keeps a machine from dropping its own restrictions by a slip |
 //! | `history.rs`, `restore.rs` | read earlier versions, and the one in a backup |
 //! | `former_rules.rs` | the rules that protected a boot server's restored files |
@@ -36,6 +37,7 @@ mod merge;
 mod own_files;
 pub mod protections;
 mod restore;
+mod revocations;
 mod rollback;
 pub mod service;
 mod startup;

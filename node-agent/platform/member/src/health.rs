@@ -158,6 +158,11 @@ impl Monitor {
         if let Some(status) = &*self.backups().continuous().borrow() {
             findings.extend(status.findings(unix_seconds()));
         }
+        findings.extend(self.0.observed.config.effective().revoked.iter().map(|name| {
+            Reason::RevokedToken.finding(format!(
+                "the tokens file lists a revoked token of {name}, which stays invalid"
+            ))
+        }));
         if self.0.observed.config.is_open_by_inheritance() {
             findings
                 .push(Reason::OpenStore.finding("the store requires neither TLS nor a credential by itself"));

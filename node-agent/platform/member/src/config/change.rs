@@ -156,6 +156,13 @@ impl LiveConfig {
             let (before, outcome) = (options(&next), prepare(&live, &mut next)?);
             live.keep_rules_of_sources(&before, &mut next)?;
             live.complete_access(&mut next)?;
+            // A leader's own files may be the only ones that have a token, so the first version revokes none.
+            if let Some((before, after)) = stored
+                .as_ref()
+                .and_then(|stored| stored.config.as_ref().zip(next.config.as_ref()))
+            {
+                next.revoked.note(before, after);
+            }
             let is_new = stored.as_ref() != Some(&next);
             // A rollback's alarm shows its version's comment, so a later version must not inherit the mark.
             if stored.is_some_and(|stored| stored.rollback == next.rollback)

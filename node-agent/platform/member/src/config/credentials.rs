@@ -70,7 +70,7 @@ pub(super) fn only_removes(option: &str, next: &GroupConfig, group: &GroupConfig
 }
 
 /// The objects of a tokens file or a hub's users file, the lines of a boot server's, or the host names.
-fn entries(config: &GroupConfig, option: &str) -> Vec<Value> {
+pub(super) fn entries(config: &GroupConfig, option: &str) -> Vec<Value> {
     let text = file_text(config, option);
     match (option, serde_json::from_str::<Value>(text)) {
         (CLIENT_HOSTS, _) => config.items(option).cloned().collect(),

@@ -1,6 +1,6 @@
 //! The configuration that a member runs: its own file, overridden by the group's configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -54,6 +54,8 @@ pub struct Effective {
     pub(super) guards: Vec<ReadRules>,
     /// The options in an edge cache's file that a command has replaced.
     pub(super) ignored: Vec<String>,
+    /// The names of the revoked tokens that the tokens file lists.
+    pub revoked: BTreeSet<String>,
     /// Whether a store admits only clients with TLS and a credential.
     pub is_closed: bool,
     /// The CA of a closed store; `None` until its group has made one.
@@ -68,6 +70,7 @@ impl Effective {
             files: BTreeMap::new(),
             guards: Vec::new(),
             ignored: Vec::new(),
+            revoked: BTreeSet::new(),
             is_closed: false,
             authority: None,
         }

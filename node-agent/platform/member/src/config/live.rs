@@ -451,7 +451,10 @@ impl LiveConfig {
         {
             writers.replace(vec![SOURCES.to_owned()]);
         }
-        let mut wanted = Effective::of(&self.own(), version.config.as_ref(), &writers, self.0.part)?;
+        let mut config = version.config.clone();
+        let revoked = config.as_mut().map(|config| version.revoked.enforce(config));
+        let mut wanted = Effective::of(&self.own(), config.as_ref(), &writers, self.0.part)?;
+        wanted.revoked = revoked.unwrap_or_default();
         wanted.is_closed = version.is_closed(&self.own());
         wanted.authority = version.authority.clone().filter(|_| wanted.is_closed);
         for mut set in version.former_rules.iter().cloned() {

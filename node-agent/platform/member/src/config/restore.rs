@@ -88,6 +88,10 @@ pub(super) fn restore(
     let was_open = opened
         .as_ref()
         .map_or(!keys::has_config(&newest.bytes), |version| version.keeps_open);
+    let revoked = opened
+        .as_ref()
+        .map(|version| version.revoked.clone())
+        .unwrap_or_default();
     let needs_access = label.required.remove(StoreAccess::OPTION) && is_closed_by_default(own);
     match opened {
         Ok(version) => (label, kept) = (completed(label, &version), restores_config.then_some(version)),
@@ -142,6 +146,7 @@ pub(super) fn restore(
         .as_ref()
         .map_or_else(Vec::new, |_| history.versions().to_vec());
     let (mut next, mut former_rules) = (kept.unwrap_or(blank), label.former_rules);
+    next.revoked = revoked;
     next.keeps_open |= was_open && present.access().is_none();
     former_rules.extend(label.rules);
     ReadRules::retain_distinct(&mut former_rules, &present);

@@ -11,6 +11,7 @@ use operator_api::config::read_rules::ReadRules;
 use serde::{Deserialize, Serialize};
 
 use crate::config::effects::{READ_RULES, restricts_access};
+use crate::config::revocations::Revoked;
 use crate::config::writers::Writers;
 
 /// The content of one version.
@@ -35,12 +36,14 @@ pub(super) struct Version {
     /// Since log format 15: the options of each machine that every member and edge cache must have; see `protections.rs`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) required: BTreeSet<String>,
-    /// Since log format 16, like the following field; see `closing.rs`.
+    /// Since log format 16, like the following fields; see `closing.rs`.
     #[serde(default = "of_earlier_release", skip_serializing_if = "Clone::clone")]
     pub(super) keeps_open: bool,
     /// The CA of a store that is closed, or has been.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) authority: Option<Authority>,
+    #[serde(default, skip_serializing_if = "Revoked::is_empty")]
+    pub(super) revoked: Revoked,
 }
 
 const fn of_earlier_release() -> bool {
