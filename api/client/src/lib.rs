@@ -197,24 +197,27 @@ impl AdminClient {
         length: u64,
         body: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static,
     ) -> Result<FileInfo, ClientError> {
-        Ok(self.store_file(name, (source, false), length, body).await?.file)
+        Ok(self
+            .store_file(name, (source, false, None), length, body)
+            .await?
+            .file)
     }
 
     /// Like [`Self::put_file`], and also returns the group's warnings. If the put `is_forced`, the group stores a
-    /// template or table that it would refuse.
+    /// template or table that it would refuse. With a `sender`, the file counts as an upload from that address.
     pub async fn store_file(
         &self,
         name: &str,
-        (source, is_forced): (Option<&str>, bool),
+        (source, is_forced, sender): (Option<&str>, bool, Option<std::net::IpAddr>),
         length: u64,
         body: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static,
     ) -> Result<StoredFile, ClientError> {
+        let query = match sender {
+            Some(sender) => format!("?sender={sender}"),
+            None => change_query(source, is_forced),
+        };
         let request = self
-            .request(
-                endpoints::PUT_FILE,
-                &file_path(name)?,
-                &change_query(source, is_forced),
-            )?
+            .request(endpoints::PUT_FILE, &file_path(name)?, &query)?
             .header(header::CONTENT_LENGTH, length);
         self.json(self.send(request, Body::stream(body)).await?, MESSAGE_BYTES_MAX)
             .await

@@ -41,6 +41,44 @@ fn write_only_upload_is_read_with_the_token_alone() -> anyhow::Result<()> {
 }
 
 #[test]
+fn upload_is_read_only_from_its_senders_address_unless_its_rule_is_public() -> anyhow::Result<()> {
+    let rules = json!([{"prefix": "backup/"}, {"prefix": "shared/", "public": true}]);
+    let group = Setup::tftp().options(json!({"uploads": rules})).local()?;
+    let file = group.scratch().join("file");
+    std::fs::write(&file, "password")?;
+    group.put("backup/readme", b"password")?;
+    let tftp = |name: &str| curl(format!("tftp://127.0.0.1:{}/{name}", group.tftp_port()));
+    let from_other = |request: Curl| {
+        request
+            .args(["--interface", "127.0.0.2"])
+            .text()
+            .unwrap_or_default()
+    };
+    for name in ["backup/tftp", "shared/tftp"] {
+        tftp(name).args(["-T".as_ref(), file.as_os_str()]).text()?;
+    }
+    for name in ["backup/http", "shared/http"] {
+        assert_eq!(group.http(name).put("password").response()?.0, 201);
+    }
+    group.cli("files rm backup/http")?;
+    group.cli("files undelete --prefix backup/")?;
+    for name in [
+        "backup/tftp",
+        "backup/http",
+        "backup/readme",
+        "shared/tftp",
+        "shared/http",
+    ] {
+        let is_public = name.starts_with("shared/") || name == "backup/readme";
+        assert_eq!(tftp(name).text()?, "password", "{name}");
+        for request in [tftp(name), group.http(name)] {
+            assert_eq!(from_other(request) == "password", is_public, "{name}");
+        }
+    }
+    Ok(())
+}
+
+#[test]
 fn phone_gets_only_its_own_file_and_only_with_its_password() -> anyhow::Result<()> {
     let users = tempfile::NamedTempFile::new()?;
     std::fs::write(users.path(), "aa:secret-a\nbb:secret-b\n")?;

@@ -10,6 +10,7 @@ use crate::services::Unknown;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct UploadRule {
     /// File name prefix, without a leading slash, such as `backup/`. Default: all names.
     #[cfg_attr(
@@ -40,6 +41,9 @@ pub struct UploadRule {
     /// Reading them requires the group's token.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub write_only: bool,
+    /// Let all clients read these uploads, and edge caches fetch them. By default only the address that sent a file may read it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub public: bool,
     /// Unknown fields, collected so that validation can reject them.
     #[serde(flatten)]
     #[cfg_attr(feature = "resources", schemars(skip))]
@@ -72,6 +76,9 @@ pub(super) fn validate(rules: &[UploadRule]) -> Result<(), String> {
                 "uploads: the prefix `{}` must not begin with a slash, and have at most {PREFIX_BYTES_MAX} bytes",
                 prefix.escape_debug()
             ));
+        }
+        if rule.public && rule.write_only {
+            return Err(format!("uploads: `{prefix}` cannot be both public and writeOnly"));
         }
         networks::validate(&rule.from).map_err(|wrong| format!("uploads: `{prefix}`: from: {wrong}"))?;
     }

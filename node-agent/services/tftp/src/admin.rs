@@ -208,10 +208,10 @@ impl FileStore for Adapter {
             let path = checked(&path)?;
             self.replica.expect_commit();
             let (put, source) = match author {
-                Author::Admin { is_forced } => {
+                Author::Admin { is_forced, sender } => {
                     let put = self
                         .files
-                        .put_with_warnings(path.clone(), body, length, is_forced);
+                        .put_with_warnings(path.clone(), body, length, (is_forced, sender));
                     (put.await, None)
                 }
                 Author::Source(source) => {

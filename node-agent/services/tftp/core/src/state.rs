@@ -12,6 +12,7 @@ mod folded;
 mod hash;
 mod origin;
 mod recoverable;
+mod senders;
 mod session;
 mod snapshot;
 mod source_record;
@@ -58,6 +59,7 @@ pub struct TftpState {
     files: BTreeMap<FilePath, FileVersion>,
     sessions: BTreeMap<SessionId, SessionRecord>,
     origins: Origins,
+    senders: senders::Senders,
     source_records: BTreeMap<String, SourceRecord>,
     trash: trash::Trash,
     inventory: Inventory,
@@ -237,6 +239,8 @@ impl TftpState {
                 self.release(at.index, &old.content, Holder::File);
             }
             self.origins.forget(&path);
+            self.senders
+                .set(&path, self.actor.as_ref().and_then(Actor::sender));
         }
         self.trim_trash(content_bytes_max);
         Outcome::Put {
@@ -252,6 +256,7 @@ impl TftpState {
         self.files_changed = at.index;
         self.discard(at, path, old);
         self.origins.forget(path);
+        self.senders.set(path, None);
         self.folded.remove(path);
         self.note_change(|| StateChange::Deleted(path.as_str().to_owned()));
         self.release(at.index, &old.content, Holder::File);

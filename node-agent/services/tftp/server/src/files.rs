@@ -36,6 +36,7 @@ mod trash;
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -141,6 +142,9 @@ pub struct ExpectedContent {
     pub content: Option<ContentHash>,
 }
 
+/// The log format that records the sender of an upload.
+const SENDERS_FORMAT: u32 = 16;
+
 /// What a put does when a file of that name exists.
 #[derive(Clone, Copy)]
 enum PutMode<'a> {
@@ -148,10 +152,10 @@ enum PutMode<'a> {
     Replace,
     /// Replaces the file even if the review objects.
     Force,
-    /// Replaces the file on behalf of a TFTP or HTTP client.
-    Upload,
-    /// Keeps the existing file and fails.
-    New,
+    /// Replaces the file on behalf of a TFTP or HTTP client, with its address if that is known.
+    Upload(Option<IpAddr>),
+    /// Likewise, but keeps the existing file and fails.
+    New(Option<IpAddr>),
     /// Replaces the file only if it was imported from the named source (a synced directory or URL).
     Of(&'a str),
 }
@@ -171,14 +175,21 @@ struct Pin<G: Group> {
 }
 
 impl PutMode<'_> {
-    const fn unless_exists(overwrite: bool) -> Self {
-        if overwrite { Self::Upload } else { Self::New }
+    const fn unless_exists(overwrite: bool, sender: Option<IpAddr>) -> Self {
+        if overwrite {
+            Self::Upload(sender)
+        } else {
+            Self::New(sender)
+        }
     }
 
-    fn actor(self) -> Actor {
+    fn actor(self, format: u32) -> Actor {
         match self {
             Self::Replace | Self::Force => Actor::Admin,
-            Self::Upload | Self::New => Actor::Upload,
+            Self::Upload(Some(sender)) | Self::New(Some(sender)) if format >= SENDERS_FORMAT => {
+                Actor::Sender(sender.to_canonical())
+            }
+            Self::Upload(_) | Self::New(_) => Actor::Upload,
             Self::Of(source) => Actor::Source(source.to_owned()),
         }
     }
@@ -242,7 +253,10 @@ impl<G: Group> FilesOf<G> {
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        Ok(self.put_with_warnings(path, bytes, declared, false).await?.0)
+        Ok(self
+            .put_with_warnings(path, bytes, declared, (false, None))
+            .await?
+            .0)
     }
 
     /// Like [`Self::put`], but stores nothing unless the content has this hash.
@@ -335,12 +349,12 @@ impl<G: Group> FilesOf<G> {
             content_bytes_max,
         } = self.limits();
         let command = match mode {
-            PutMode::Replace | PutMode::Force | PutMode::Upload => Command::Put {
+            PutMode::Replace | PutMode::Force | PutMode::Upload(_) => Command::Put {
                 files: vec![file],
                 files_max,
                 content_bytes_max,
             },
-            PutMode::New => Command::PutNew {
+            PutMode::New(_) => Command::PutNew {
                 file,
                 files_max,
                 content_bytes_max,
@@ -353,7 +367,7 @@ impl<G: Group> FilesOf<G> {
             },
         };
         match self
-            .propose_by(mode.actor(), command)
+            .propose_by(mode.actor(self.inner.group.format()), command)
             .await
             .map_err(PutError::Propose)?
         {
@@ -474,7 +488,7 @@ impl<G: Group> FilesOf<G> {
         self.inner.group.local(|state| {
             let is_full = || state.files().len() >= usize::try_from(files_max).unwrap_or(usize::MAX);
             match (mode, state.lookup(path)) {
-                (PutMode::New, Some(_)) => Err(PutError::Exists),
+                (PutMode::New(_), Some(_)) => Err(PutError::Exists),
                 (PutMode::Of(source), Some(_)) if state.origin(path) != Some(source) => {
                     Err(PutError::OfAnother)
                 }

@@ -132,7 +132,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         Command::Put { file, name, force } => {
             let name = name.map_or_else(|| own_name(&file), Ok)?;
             progress::expect(fs::metadata(&file).map_or(0, |metadata| metadata.len()));
-            let StoredFile { file: info, warnings } = store(&leader, &file, &name, (None, force)).await?;
+            let StoredFile { file: info, warnings } =
+                store(&leader, &file, &name, (None, force, None)).await?;
             warn(&warnings)?;
             writeln!(
                 out,
@@ -269,7 +270,7 @@ pub(crate) async fn put(
     name: &str,
     source: Option<&'static str>,
 ) -> anyhow::Result<FileInfo> {
-    Ok(store(leader, file, name, (source, false)).await?.file)
+    Ok(store(leader, file, name, (source, false, None)).await?.file)
 }
 
 /// Like [`put`], and also returns the group's warnings. `terms` are the source, and whether the put is forced.
@@ -277,7 +278,7 @@ async fn store(
     leader: &Leader,
     file: &Path,
     name: &str,
-    terms: (Option<&'static str>, bool),
+    terms: (Option<&'static str>, bool, Option<std::net::IpAddr>),
 ) -> anyhow::Result<StoredFile> {
     let reading = || format!("reading {}", file.display());
     let metadata = fs::metadata(file).with_context(reading)?;

@@ -1,5 +1,7 @@
 //! The query of a request that changes files: who makes the change, and whether it is forced.
 
+use std::net::IpAddr;
+
 use member::admin::{Call, Outcome};
 use operator_api::config::LOCAL_ROOT;
 use serde::Deserialize;
@@ -11,6 +13,8 @@ pub(crate) enum Author {
     Admin {
         /// Whether to store a template or table that the group would refuse.
         is_forced: bool,
+        /// The address that once uploaded the file, and that stays its only reader.
+        sender: Option<IpAddr>,
     },
     /// The sync source with this name.
     Source(&'static str),
@@ -24,6 +28,7 @@ struct Parameters {
     /// See [`Author::Admin`].
     #[serde(default)]
     force: bool,
+    sender: Option<IpAddr>,
 }
 
 /// The sync sources (directories that files are imported from) that upload through this API. Sources in the member's
@@ -35,10 +40,17 @@ enum Source {
 }
 
 pub(super) fn author(call: &Call) -> Outcome<Author> {
-    let Parameters { source, force } = call.query()?;
+    let Parameters {
+        source,
+        force,
+        sender,
+    } = call.query()?;
     Ok(match source {
         Some(Source::LocalRoot) => Author::Source(LOCAL_ROOT),
-        None => Author::Admin { is_forced: force },
+        None => Author::Admin {
+            is_forced: force,
+            sender,
+        },
     })
 }
 

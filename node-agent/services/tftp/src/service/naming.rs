@@ -47,6 +47,11 @@ pub(super) fn naming(
     });
     let uploads = tftp.uploads.iter();
     let naming = naming.with_write_only(uploads.map(|rule| (rule.prefix.as_str(), rule.write_only)));
+    let naming = naming.with_public(
+        tftp.uploads
+            .iter()
+            .map(|rule| (rule.prefix.as_str(), rule.public)),
+    );
     Ok(naming.with_template_workers(template_worker))
 }
 

@@ -22,6 +22,8 @@ const SNAPSHOT_VERSION_INVENTORY: u8 = 4;
 const SNAPSHOT_VERSION_DECLARED: u8 = 5;
 /// The version byte of a snapshot that also has the inventory's safeguards; since log format 15.
 const SNAPSHOT_VERSION_SAFEGUARDS: u8 = 6;
+/// The version byte before the senders of uploads, which a whole snapshot of an earlier version follows; since log format 16.
+const SNAPSHOT_VERSION_SENDERS: u8 = 7;
 
 /// The body of a snapshot. The files' sources may follow it; the remaining state is derived from it.
 #[derive(Serialize, Deserialize)]
@@ -36,6 +38,31 @@ struct Snapshot {
 
 impl TftpState {
     pub(super) fn encode(&self) -> Vec<u8> {
+        let mut bytes = self.encode_files();
+        if !self.senders.is_empty() {
+            let head = postcard::to_extend(&self.senders, vec![SNAPSHOT_VERSION_SENDERS]);
+            bytes.splice(
+                ..0,
+                head.expect("serializing into a Vec cannot fail when all lengths are known"),
+            );
+        }
+        bytes
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, RestoreError> {
+        let [SNAPSHOT_VERSION_SENDERS, body @ ..] = bytes else {
+            return Self::decode_files(bytes);
+        };
+        let (senders, rest) = postcard::take_from_bytes(body).map_err(|error| RestoreError {
+            reason: format!("the senders of uploads do not decode: {error}"),
+        })?;
+        Ok(Self {
+            senders,
+            ..Self::decode_files(rest)?
+        })
+    }
+
+    fn encode_files(&self) -> Vec<u8> {
         let snapshot = Snapshot {
             contents: self.referenced().collect(),
             content_changed: self.content_changed,
@@ -76,13 +103,13 @@ impl TftpState {
         bytes
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, RestoreError> {
+    fn decode_files(bytes: &[u8]) -> Result<Self, RestoreError> {
         let unreadable = |reason: String| RestoreError { reason };
         let (version, body) = match bytes.split_first() {
             Some((version @ SNAPSHOT_VERSION..=SNAPSHOT_VERSION_SAFEGUARDS, body)) => (*version, body),
             Some((version, _)) => {
                 return Err(unreadable(format!(
-                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_SAFEGUARDS}"
+                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_SENDERS}"
                 )));
             }
             None => return Err(unreadable("TFTP state is empty".to_owned())),

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 use std::ops::Bound;
 
 use replication::LogTime;
@@ -20,7 +21,7 @@ const VERSIONS_MAX: usize = 100_000;
 pub enum Actor {
     /// A request to the admin API, such as `files rm`.
     Admin,
-    /// An upload over TFTP or HTTP.
+    /// An upload over TFTP or HTTP, before log format 16.
     Upload,
     /// The file source with this name.
     Source(String),
@@ -28,13 +29,24 @@ pub enum Actor {
     DroppedSource(String),
     /// The return of an older version from the trash.
     Undelete,
+    /// An upload from this address. It needs log format 16.
+    Sender(IpAddr),
+}
+
+impl Actor {
+    pub(super) const fn sender(&self) -> Option<IpAddr> {
+        match self {
+            Self::Sender(address) => Some(*address),
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Display for Actor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Admin => f.write_str("the admin API"),
-            Self::Upload => f.write_str("an upload"),
+            Self::Upload | Self::Sender(_) => f.write_str("an upload"),
             Self::Source(name) => write!(f, "the source {name}"),
             Self::DroppedSource(name) => write!(f, "dropping the source {name}"),
             Self::Undelete => f.write_str("undelete"),
@@ -109,6 +121,7 @@ impl TftpState {
     /// Returns this state with an empty trash.
     #[must_use]
     pub fn without_trash(mut self) -> Self {
+        self.senders.of_trash.clear();
         self.trash = Trash {
             last_id: self.trash.last_id,
             ..Trash::default()
@@ -139,6 +152,9 @@ impl TftpState {
             is_overwritten: current.is_some(),
         };
         self.trash.last_id += 1;
+        if let Some(sender) = self.sender(path) {
+            self.senders.of_trash.insert(self.trash.last_id, sender);
+        }
         self.add_to_trash(self.trash.last_id, trashed);
         self.trim_trash(u64::MAX);
     }
@@ -165,6 +181,7 @@ impl TftpState {
 
     pub(super) fn purge(&mut self, ids: &[u64]) -> Outcome {
         for id in ids {
+            self.senders.of_trash.remove(id);
             if let Some(Trashed { file, .. }) = self.trash.versions.remove(id)
                 && let Some(count) = self.trash.contents.remove(&file.content)
             {
@@ -189,6 +206,7 @@ impl TftpState {
         let Some(found) = found else {
             return Outcome::NotFound;
         };
+        let senders = Vec::from_iter(ids.iter().map(|id| self.senders.of_trash.get(id).copied()));
         let files = found.iter().map(NewFile::from).collect();
         let outcome = self.put(at, files, files_max, content_bytes_max);
         if matches!(outcome, Outcome::Put { .. }) {
@@ -196,7 +214,8 @@ impl TftpState {
                 at,
                 &found.iter().map(|old| old.path.as_str().to_owned()).collect(),
             );
-            for Trashed { path, source, .. } in found {
+            for (Trashed { path, source, .. }, sender) in found.into_iter().zip(senders) {
+                self.senders.set(&path, sender);
                 if let Some(source) = source {
                     self.return_to_source(at, path, source);
                 }

@@ -1,6 +1,7 @@
 //! Lets any member accept a put: the member stores the content, then asks the leader to commit the file.
 
 use std::error::Error;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tftp_core::state::{ContentHash, FileVersion, NewFile};
 use tokio::time::{sleep, timeout};
 
 use super::peer::{ContentResponse, Request, encode_request, next_response};
-use super::{ExpectedContent, FilesOf, Group, PutError, PutMode, RemoveError};
+use super::{ExpectedContent, FilesOf, Group, PutError, PutMode, RemoveError, SENDERS_FORMAT};
 use crate::content::ContentError;
 
 /// How long a member waits for a leader to accept a file. It covers several elections.
@@ -30,6 +31,12 @@ pub(super) struct ForwardedPut {
     size: u64,
     /// Whether the put may overwrite an existing file.
     overwrite: bool,
+}
+
+impl ForwardedPut {
+    pub(super) const fn mode(&self, sender: Option<IpAddr>) -> PutMode<'static> {
+        PutMode::unless_exists(self.overwrite, sender)
+    }
 }
 
 /// Why a forwarded put failed.
@@ -102,16 +109,23 @@ impl<G: Group> FilesOf<G> {
         path: FilePath,
         bytes: S,
         declared: Option<u64>,
-        overwrite: bool,
+        (overwrite, sender): (bool, IpAddr),
     ) -> Result<FileVersion, Declined>
     where
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         let expected = ExpectedContent::size(declared);
-        let kept = self.stage(&path, bytes, expected, mode(overwrite, None)).await?;
+        let kept = self
+            .stage(
+                &path,
+                bytes,
+                expected,
+                PutMode::unless_exists(overwrite, Some(sender)),
+            )
+            .await?;
         let (content, size) = kept.stored;
-        self.commit_via_leader(NewFile { path, content, size }, overwrite)
+        self.commit_via_leader(NewFile { path, content, size }, (overwrite, sender))
             .await
     }
 
@@ -119,7 +133,7 @@ impl<G: Group> FilesOf<G> {
     async fn commit_via_leader(
         &self,
         NewFile { path, content, size }: NewFile,
-        overwrite: bool,
+        (overwrite, sender): (bool, IpAddr),
     ) -> Result<FileVersion, Declined> {
         let file = ForwardedPut {
             path,
@@ -132,8 +146,8 @@ impl<G: Group> FilesOf<G> {
         loop {
             let role = *leadership.borrow_and_update();
             let committed = match role {
-                Leadership::Leader { .. } => self.commit_forwarded(&file, None).await,
-                Leadership::Follower { leader: Some(leader) } => self.commit_at(leader, &file).await,
+                Leadership::Leader { .. } => self.commit_forwarded(&file, file.mode(Some(sender))).await,
+                Leadership::Follower { leader: Some(leader) } => self.commit_at(leader, &file, sender).await,
                 Leadership::Follower { leader: None } => Err(Declined::no_leader()),
             };
             match committed {
@@ -150,15 +164,19 @@ impl<G: Group> FilesOf<G> {
     async fn commit_forwarded(
         &self,
         file: &ForwardedPut,
-        source: Option<&str>,
+        mode: PutMode<'_>,
     ) -> Result<FileVersion, Declined> {
-        let mode = mode(file.overwrite, source);
         let stored = (file.content, file.size);
         Ok(self.commit_file(file.path.clone(), stored, mode).await?.0)
     }
 
     /// Requests that `leader` commit the file, and waits until this member has applied the entry.
-    async fn commit_at(&self, leader: NodeId, file: &ForwardedPut) -> Result<FileVersion, Declined> {
+    async fn commit_at(
+        &self,
+        leader: NodeId,
+        file: &ForwardedPut,
+        sender: IpAddr,
+    ) -> Result<FileVersion, Declined> {
         // Send the content first. That step is idempotent, so it can be retried safely if the leader fails.
         if let Err(reason) = self.request_hold(leader, file.content, file.size).await {
             tracing::debug!(
@@ -175,7 +193,10 @@ impl<G: Group> FilesOf<G> {
             let text = format!("it is unknown whether the file was stored ({reason}): upload it again");
             Declined::new(DeclineKind::Failed, text)
         };
-        let request = encode_request(&Request::Commit(file.clone()));
+        let request = encode_request(&match self.inner.group.format() >= SENDERS_FORMAT {
+            true => Request::CommitUpload(file.clone(), sender),
+            false => Request::Commit(file.clone()),
+        });
         let mut replies = self.ask(leader, request).await.map_err(outcome_unknown)?;
         loop {
             match next_response(&mut replies).await.map_err(outcome_unknown)? {
@@ -194,7 +215,7 @@ impl<G: Group> FilesOf<G> {
     }
 
     /// Handles [`Request::Commit`] on the leader.
-    pub(super) async fn handle_commit(&self, file: &ForwardedPut, source: Option<&str>) -> ContentResponse {
+    pub(super) async fn handle_commit(&self, file: &ForwardedPut, mode: PutMode<'_>) -> ContentResponse {
         let _pin = self.pin(file.content);
         if let Err(error) = self.check_leads() {
             return ContentResponse::Declined(error.into());
@@ -204,7 +225,7 @@ impl<G: Group> FilesOf<G> {
         if let Err(error) = self.obtain(file.content, Some(file.size), None).await {
             return ContentResponse::Declined(Declined::new(DeclineKind::Failed, error_chain(&error)));
         }
-        match self.commit_forwarded(file, source).await {
+        match self.commit_forwarded(file, mode).await {
             Ok(version) => ContentResponse::Committed(version),
             Err(declined) => ContentResponse::Declined(declined),
         }
@@ -239,10 +260,6 @@ impl<G: Group> FilesOf<G> {
             },
         }
     }
-}
-
-fn mode(overwrite: bool, source: Option<&str>) -> PutMode<'_> {
-    source.map_or(PutMode::unless_exists(overwrite), PutMode::Of)
 }
 
 #[cfg(test)]

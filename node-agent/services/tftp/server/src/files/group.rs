@@ -24,6 +24,10 @@ pub trait Group: Clone + Send + Sync + 'static {
     fn uuid(&self) -> Option<Uuid> {
         None
     }
+    /// See [`Replica::group_format`].
+    fn format(&self) -> u32 {
+        replication::LOG_FORMAT
+    }
     /// See [`Replica::config_stamp`].
     fn config_stamp(&self) -> Option<(u64, u64)> {
         None
@@ -56,6 +60,9 @@ pub trait Group: Clone + Send + Sync + 'static {
 impl Group for Replica<TftpState> {
     fn expect_commit(&self) {
         Self::expect_commit(self);
+    }
+    fn format(&self) -> u32 {
+        self.group_format()
     }
     fn id(&self) -> NodeId {
         Self::id(self)

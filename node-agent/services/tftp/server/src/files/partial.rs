@@ -440,7 +440,7 @@ impl<G: Group> FilesOf<G> {
         is_resumed: bool,
     ) -> Result<FileVersion, PutError> {
         let spec = &partial.spec;
-        let mode = PutMode::unless_exists(spec.overwrite);
+        let mode = PutMode::unless_exists(spec.overwrite, Some(spec.key.client()));
         self.check_leads()?;
         if !is_resumed {
             self.check_name(&spec.path, mode)?;

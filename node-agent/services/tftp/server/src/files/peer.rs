@@ -92,6 +92,8 @@ pub(super) enum Request {
     RelayReport(BootReport),
     /// Long poll for the devices and profiles that have changed; see `mirror.rs`.
     Inventory(Option<Cursor>),
+    /// Like `Commit`, with the address of the client. It needs log format 16.
+    CommitUpload(ForwardedPut, std::net::IpAddr),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -254,11 +256,15 @@ impl<G: Group> FilesOf<G> {
             }) => self.handle_hold(content, size, source),
             Ok(Request::Commit(file)) => {
                 let files = self.clone();
-                with_keepalives(async move { files.handle_commit(&file, None).await })
+                with_keepalives(async move { files.handle_commit(&file, file.mode(None)).await })
+            }
+            Ok(Request::CommitUpload(file, sender)) => {
+                let files = self.clone();
+                with_keepalives(async move { files.handle_commit(&file, file.mode(Some(sender))).await })
             }
             Ok(Request::CommitFrom(source, file)) => {
                 let files = self.clone();
-                with_keepalives(async move { files.handle_commit(&file, Some(&source)).await })
+                with_keepalives(async move { files.handle_commit(&file, super::PutMode::Of(&source)).await })
             }
             Ok(Request::RemoveFrom(source, path)) => {
                 let files = self.clone();

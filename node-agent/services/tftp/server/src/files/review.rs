@@ -54,7 +54,7 @@ impl<G: Group> FilesOf<G> {
     }
 
     /// Like [`FilesOf::put`], and also returns the review's warnings. If the put `is_forced`, a reason to refuse it is
-    /// only a warning.
+    /// only a warning. With a `sender`, the file counts as an upload from that address.
     ///
     /// # Errors
     /// See [`PutError`].
@@ -63,16 +63,16 @@ impl<G: Group> FilesOf<G> {
         path: FilePath,
         bytes: S,
         declared: Option<u64>,
-        is_forced: bool,
+        (is_forced, sender): (bool, Option<std::net::IpAddr>),
     ) -> Result<(FileVersion, Vec<String>), PutError>
     where
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        let mode = if is_forced {
-            PutMode::Force
-        } else {
-            PutMode::Replace
+        let mode = match (sender, is_forced) {
+            (Some(_), _) => PutMode::Upload(sender),
+            (None, true) => PutMode::Force,
+            (None, false) => PutMode::Replace,
         };
         self.put_with_mode(path, bytes, ExpectedContent::size(declared), mode)
             .await
@@ -92,7 +92,7 @@ impl<G: Group> FilesOf<G> {
             .lock()
             .as_ref()
             .map(|reviewer| reviewer.0.clone());
-        let Some(review) = review.filter(|_| !matches!(mode, PutMode::New)) else {
+        let Some(review) = review.filter(|_| !matches!(mode, PutMode::New(_))) else {
             return Ok(Accepted::default());
         };
         let open = |file: &NewFile| OpenFileOf {

@@ -25,6 +25,8 @@ pub struct Sharing {
     pub has_rules: bool,
     /// Selects the files that edge caches do not get.
     pub withholds: Box<Withholds>,
+    /// Selects the uploads that they get. A cache does not learn who sent a file.
+    pub is_public: Box<dyn Fn(&FilePath) -> bool + Send + Sync>,
 }
 
 impl fmt::Debug for Sharing {
@@ -69,6 +71,9 @@ impl<G: Group> FilesOf<G> {
         let mut list = self.listed(prefixes);
         if let Some(sharing) = &*self.inner.sharing.borrow() {
             list.retain(|path, _| !(sharing.withholds)(path, cache_has_rules));
+            self.inner.group.local(|state| {
+                list.retain(|path, _| state.sender(path).is_none() || (sharing.is_public)(path));
+            });
         }
         list
     }

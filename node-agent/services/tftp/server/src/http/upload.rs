@@ -170,7 +170,7 @@ impl HttpServer {
         });
         let stored = self
             .files
-            .put_via_leader(path.clone(), parts, declared, overwrite)
+            .put_via_leader(path.clone(), parts, declared, (overwrite, client))
             .await;
         let (end, response) = match stored {
             Ok(version) => {

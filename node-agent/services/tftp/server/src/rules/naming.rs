@@ -35,6 +35,8 @@ pub struct Naming {
     pub users: Option<Reloadable<Users>>,
     /// Prefixes of the files that no client may read.
     write_only: Vec<String>,
+    /// The prefix of each upload rule, and whether all clients may read its files.
+    uploads: Vec<(String, bool)>,
     /// Further rules that must allow a download, each with the prefix of its files.
     guards: Vec<(String, Self)>,
     /// Renders the templates that the rules select.
@@ -55,6 +57,7 @@ impl Naming {
             ignores_case,
             users: None,
             write_only: Vec::new(),
+            uploads: Vec::new(),
             guards: Vec::new(),
             templates: Templates::default(),
             memory: ResponseMemory::default(),
@@ -118,6 +121,16 @@ impl Naming {
         let named = self.resolve_own(state, asked, login, declined, note);
         let is_plain = matches!(&named, Resolution::File(_, terms) if terms.tables.is_none());
         match &named {
+            Resolution::File(path, _)
+                if self
+                    .only_reader(state, path)
+                    .is_some_and(|sender| sender != asked.client.to_canonical()) =>
+            {
+                note(format_args!(
+                    "another address has uploaded `{path}`, and its upload rule is not `public`"
+                ));
+                Resolution::Refused
+            }
             Resolution::File(path, _) | Resolution::Missing(Some(path))
                 if !self.guards_allow(state, (asked, login), (path, is_plain), note) =>
             {

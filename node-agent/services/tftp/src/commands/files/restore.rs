@@ -51,7 +51,7 @@ pub(super) async fn run(leader: &Leader, args: &RestoreArgs) -> anyhow::Result<(
         let kept = keep_rules(leader, part.read_rules()).await;
         kept.context("keeping the access rules of that moment (--ignore-removed-rules does without them)")?;
     }
-    carry_out(leader, &plan, dir.path(), args.force).await
+    carry_out(leader, (&plan, state(&part)?), dir.path(), args.force).await
 }
 
 /// Makes the group enforce these rules too, unless they are its own. A rule may have been removed together with its files.
@@ -73,7 +73,7 @@ async fn keep_rules(leader: &Leader, mut sets: Vec<ReadRules>) -> anyhow::Result
 /// `dir` has each content under its SHA-256.
 async fn carry_out(
     leader: &Leader,
-    plan: &Plan<Option<String>>,
+    (plan, archived): (&Plan<Option<String>>, &TftpState),
     dir: &Path,
     is_forced: bool,
 ) -> anyhow::Result<()> {
@@ -84,8 +84,9 @@ async fn carry_out(
             tally.add(path, remove(leader, path, None).await)?;
             continue;
         };
-        match store(leader, &source, path, (None, is_forced)).await {
-            Err(error) if is_faulty(&error) => {
+        let sender = archived.sender(&FilePath::try_new(path)?);
+        match store(leader, &source, path, (None, is_forced, sender)).await {
+            Err(error) if is_faulty(&error) && sender.is_none() => {
                 refused.push(ImportedFile {
                     path: FilePath::try_new(path)?,
                     size: source.metadata()?.len(),
@@ -105,13 +106,15 @@ async fn carry_out(
     tally.conclude()
 }
 
+fn state(part: &Part) -> anyhow::Result<&TftpState> {
+    part.replay()
+        .state()
+        .context("the archive belongs to no boot server")
+}
+
 /// The path of each selected file of the archived moment with its SHA-256 in hexadecimal, sorted.
 fn archived_files(part: &Part) -> anyhow::Result<impl Iterator<Item = (&str, String)>> {
-    let state: &TftpState = part
-        .replay()
-        .state()
-        .context("the archive belongs to no boot server")?;
-    let files = state
+    let files = state(part)?
         .files()
         .filter(|(path, _)| part.names().matches(path.as_str()));
     Ok(files.map(|(path, file)| (path.as_str(), file.content.to_string())))

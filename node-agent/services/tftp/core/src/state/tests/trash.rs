@@ -128,3 +128,26 @@ proptest! {
         prop_assert!(contents.values().sum::<u64>() <= 99);
     }
 }
+
+#[test]
+fn upload_keeps_its_sender_through_the_trash_and_a_snapshot_until_it_is_replaced() {
+    let (path, switch) = (FilePath::try_new("a").unwrap(), [192, 0, 2, 7].into());
+    let undelete = Command::Undelete {
+        ids: vec![1],
+        files_max: 9,
+        content_bytes_max: 99,
+    };
+    let mut state = TftpState::default();
+    for (index, (command, sender)) in (1..).zip([
+        (by(Actor::Sender(switch), put("a", 1, 10)), Some(switch)),
+        (by(Actor::Admin, put("a", 2, 10)), None),
+        (by(Actor::Undelete, undelete), Some(switch)),
+        (by(Actor::Admin, Command::Remove { path: path.clone() }), None),
+    ]) {
+        state.apply(LogTime { unix_ms: 1, index }, command);
+        state = TftpState::restore(&state.snapshot()).unwrap();
+        assert_eq!(state.sender(&path), sender, "entry {index}");
+    }
+    state.purge(&[1, 2, 3]);
+    assert!(state.senders.is_empty());
+}

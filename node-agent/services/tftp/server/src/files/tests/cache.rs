@@ -135,13 +135,18 @@ async fn cache_gets_no_file_that_it_must_not_serve() {
         let (group, link, edge) = connected().await;
         group.files[&1].share(Sharing {
             has_rules: true,
+            is_public: Box::new(|_| false),
             withholds: Box::new(|path, has_rules| match path.as_str() {
                 "refused" => !has_rules,
                 name => name == "write-only",
             }),
         });
         let withholds = Box::new(|_: &FilePath, _| false);
-        edge.files[&1].share(Sharing { has_rules, withholds });
+        edge.files[&1].share(Sharing {
+            has_rules,
+            withholds,
+            is_public: Box::new(|_| false),
+        });
         // All files share one blob, so the cache commits them at once.
         for name in ["refused", "write-only", "open"] {
             group.put(name, b"same").await.unwrap();
@@ -170,6 +175,7 @@ async fn kept_comparison_of_the_list_ends_with_a_new_rule() {
     assert_eq!(files.differing(query()).len(), 1);
     files.share(Sharing {
         has_rules: true,
+        is_public: Box::new(|_| false),
         withholds: Box::new(|_, _| true),
     });
     assert_eq!(files.differing(query()), []);

@@ -9,7 +9,12 @@ impl Fixture {
         overwrite: bool,
     ) -> Result<FileVersion, DeclineKind> {
         let size = Some(bytes.len() as u64);
-        let handed = self.files[&id].put_via_leader(path(name), chunks(bytes), size, overwrite);
+        let handed = self.files[&id].put_via_leader(
+            path(name),
+            chunks(bytes),
+            size,
+            (overwrite, [192, 0, 2, 7].into()),
+        );
         handed.await.map_err(|declined| declined.kind)
     }
 }

@@ -1,8 +1,10 @@
-//! Read access control beyond single requests: write-only prefixes and edge caches.
+//! Read access control beyond single requests: write-only prefixes, uploads and edge caches.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use tftp_core::path::FilePath;
+use tftp_core::state::TftpState;
 
 use super::Naming;
 use crate::files::{Files, Sharing};
@@ -18,6 +20,31 @@ impl Naming {
             }
         }
         self
+    }
+
+    /// `uploads` yields each upload rule's prefix, and whether all clients may read its files.
+    #[must_use]
+    pub fn with_public<'a>(mut self, uploads: impl IntoIterator<Item = (&'a str, bool)>) -> Self {
+        self.uploads = uploads
+            .into_iter()
+            .map(|(prefix, is_public)| (prefix.to_owned(), is_public))
+            .collect();
+        self
+    }
+
+    /// The address of the only client that may read this file, if it is an upload that no rule makes public.
+    pub(crate) fn only_reader(&self, state: &TftpState, path: &FilePath) -> Option<IpAddr> {
+        state.sender(path).filter(|_| !self.is_public(path))
+    }
+
+    /// The rule with the longest prefix decides. Of several such rules, all must agree.
+    fn is_public(&self, upload: &FilePath) -> bool {
+        let covering = self
+            .uploads
+            .iter()
+            .filter(|(prefix, _)| upload.as_str().starts_with(prefix));
+        let deciding = covering.max_by_key(|(prefix, is_public)| (prefix.len(), !is_public));
+        deciding.is_some_and(|(_, is_public)| *is_public)
     }
 
     pub(crate) fn is_write_only(&self, path: &FilePath) -> bool {
@@ -39,9 +66,10 @@ impl Naming {
     /// Withholds from edge caches the files that they must not serve. Call this before `files` serves peers or connects
     /// to an upstream group, and again when the rules change.
     pub fn restrict_caches(self: &Arc<Self>, files: &Files) {
-        let naming = self.clone();
+        let (naming, of_uploads) = (self.clone(), self.clone());
         files.share(Sharing {
             has_rules: self.has_access_rules(),
+            is_public: Box::new(move |path| of_uploads.is_public(path)),
             // An edge cache with its own access rules enforces them itself. It also needs the tables that clients
             // may not read, to render its templates.
             withholds: Box::new(move |path, cache_has_rules| {
@@ -55,8 +83,6 @@ impl Naming {
 
 #[cfg(test)]
 mod tests {
-    use std::net::IpAddr;
-
     use super::super::tests::{resolved, rule, state};
     use super::*;
     use crate::rules::names::map_file::NameRequest;
@@ -105,6 +131,23 @@ mod tests {
             );
         }
         assert_eq!(resolved(&naming, &state, "any").as_deref(), Some("open"));
+    }
+
+    #[test]
+    fn upload_is_public_only_if_all_rules_with_its_longest_prefix_say_so() {
+        let rules = [
+            ("a/", true),
+            ("a/b/", false),
+            ("c/", true),
+            ("c/", false),
+            ("c/", true),
+        ];
+        let naming = Naming::default().with_public(rules);
+        let is_public = |name| naming.is_public(&FilePath::try_new(name).unwrap());
+        assert_eq!(
+            ["a/x", "a/b/x", "c/x", "x"].map(is_public),
+            [true, false, false, false]
+        );
     }
 
     #[test]

@@ -123,6 +123,15 @@ impl<'a> Inputs<'a> {
             // The reason becomes an alarm, which anyone can read, so it must not name the file.
             return Err("a template cannot use a write-only file".to_owned());
         }
+        // A rule names each table, but a request may choose what a template includes.
+        if matches!(role, Role::Template)
+            && self
+                .files
+                .local(|state| self.naming.only_reader(state, path))
+                .is_some()
+        {
+            return Err("a template must not be an upload, unless its upload rule is `public`".to_owned());
+        }
         let file = match self.changes.0.0.get(path).or(self.opened.0.get(path)) {
             Some(known) => known.clone(),
             None => match self.files.open(path).await {
