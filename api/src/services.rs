@@ -234,7 +234,7 @@ impl ServiceSettings {
 
     /// The options of a store; `None` for any other service.
     #[must_use]
-    pub const fn store(&self) -> Option<&kv::KvSettings> {
+    pub const fn store(&self) -> Option<&KvSettings> {
         match self {
             Self::Kv(store) => Some(store),
             _ => None,

@@ -442,7 +442,7 @@ impl Group {
 
     /// The files the group holds.
     pub fn ls(&self) -> anyhow::Result<Vec<FileInfo>> {
-        let token = std::fs::read_to_string(self.dir().join("token"))?;
+        let token = fs::read_to_string(self.dir().join("token"))?;
         let reply = self
             .admin
             .get_as(&self.leader()?.admin_address, "/v1/files", token.trim())?;

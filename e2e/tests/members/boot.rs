@@ -1,10 +1,10 @@
 //! `quorate-agent boot` and ProxyDHCP boot real firmware, beside a DHCP server that knows nothing of booting.
 
 use anyhow::ensure;
+use e2e::Site;
 use e2e::boot_site::{BootSite, MAC};
 use e2e::firmware::Firmware;
 use e2e::namespace::isolate;
-use e2e::{Site, curl};
 use serde_json::json;
 
 const UUID: &str = "00112233-4455-6677-8899-aabbccddeeff";
@@ -110,7 +110,7 @@ fn profiles_are_stored_from_urls_replaced_removed_and_undeleted() -> anyhow::Res
         ensure!(!check("files ls", 0, "loaders/")?.contains("profiles/"));
         check("files undelete --prefix quorate-boot/profiles/p/", 0, "")?;
         check("profiles show p", 0, "-second")?;
-        let page = machines.admin_request(2, "/")?.text()?;
+        let page = site.servers.admin_request(2, "/")?.text()?;
         ensure!(
             page.contains("Names most often missed") && page.contains("absent"),
             "{page}"

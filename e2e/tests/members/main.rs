@@ -64,6 +64,7 @@ mod silent_gap;
 mod sound_quorum;
 mod stored_config;
 mod stored_data;
+mod stranger;
 mod tftp_access;
 mod tftp_devices;
 mod tftp_download;

@@ -7,7 +7,7 @@ use keys::{Keys, Label, Unreadable};
 use operator_api::MemberConfig;
 use operator_api::config::group::GroupConfig;
 use operator_api::config::read_rules::ReadRules;
-use operator_api::config::{Deployment, StoreAccess};
+use operator_api::config::{Deployment, KvSettings, StoreAccess};
 use parking_lot::Mutex;
 use replication::{ConfigHistory, ConfigVersion, ExportTo};
 use tokio::time::Instant;
@@ -18,6 +18,7 @@ use crate::config::closing::is_closed_by_default;
 use crate::config::effective::{Effective, Part, read_own_files};
 use crate::config::effects::{closing_options, restricts_access};
 use crate::config::protections::{CRL, REQUIRABLE, of_machine};
+use crate::config::revocations::Revoked;
 use crate::config::version::Version;
 
 /// The name of the only member of a test restore.
@@ -85,13 +86,10 @@ pub(super) fn restore(
         Version::open(&keys, &newest.bytes)
     });
     // Every backup of a closed store has its configuration.
-    let was_open = opened
-        .as_ref()
-        .map_or(!keys::has_config(&newest.bytes), |version| version.keeps_open);
-    let revoked = opened
-        .as_ref()
-        .map(|version| version.revoked.clone())
-        .unwrap_or_default();
+    let (was_open, revoked) = match &opened {
+        Ok(version) => (version.keeps_open, version.revoked.clone()),
+        Err(_) => (!keys::has_config(&newest.bytes), Revoked::default()),
+    };
     let needs_access = label.required.remove(StoreAccess::OPTION) && is_closed_by_default(own);
     match opened {
         Ok(version) => (label, kept) = (completed(label, &version), restores_config.then_some(version)),
@@ -125,16 +123,8 @@ pub(super) fn restore(
         .options
         .extend(of_machine.map(|option| (option, true.into())));
     expect_closed(&label, &present, kept.is_some())?;
-    if needs_access
-        && present.access().is_none()
-        && !own
-            .service
-            .store()
-            .is_some_and(|store| store.is_closed_by_files())
-    {
-        return Err("the snapshot has no users, so its clients have no credential: set the option `access` to `open`, or to \
-                    `closed` and give them one"
-            .to_owned());
+    if needs_access {
+        expect_stated_access(&present, own)?;
     }
     expect_free_addresses(kept.as_ref(), own, holder)?;
     if kept.is_none() && history.newest().is_some() {
@@ -152,21 +142,42 @@ pub(super) fn restore(
     ReadRules::retain_distinct(&mut former_rules, &present);
     next.former_rules = former_rules;
     if next != archived {
-        next.changed = Vec::new();
-        "the rules that protected the restored data".clone_into(&mut next.comment);
-        let keys = keys
-            .of_config()
-            .ok_or("this member needs a tokenFile to store the backup's access rules")?;
-        versions.push(ConfigVersion {
-            version: versions.last().map_or(0, |last| last.version) + 1,
-            unix_ms: newest.unix_ms,
-            bytes: next.seal(&keys).into(),
-        });
+        append(&mut versions, next, newest.unix_ms, keys)?;
     }
     Ok(Restored {
         versions,
         needs_own_files,
     })
+}
+
+/// Adds `next` to the `versions` of a restored group.
+fn append(
+    versions: &mut Vec<ConfigVersion>,
+    mut next: Version,
+    unix_ms: u64,
+    keys: &Keys,
+) -> Result<(), String> {
+    next.changed = Vec::new();
+    "the rules that protected the restored data".clone_into(&mut next.comment);
+    let keys = keys
+        .of_config()
+        .ok_or("this member needs a tokenFile to store the backup's access rules")?;
+    versions.push(ConfigVersion {
+        version: versions.last().map_or(0, |last| last.version) + 1,
+        unix_ms,
+        bytes: next.seal(&keys).into(),
+    });
+    Ok(())
+}
+
+/// Fails unless the options say who may use a store whose data comes from an etcd without users.
+fn expect_stated_access(present: &GroupConfig, own: &MemberConfig) -> Result<(), String> {
+    if present.access().is_some() || own.service.store().is_some_and(KvSettings::is_closed_by_files) {
+        return Ok(());
+    }
+    Err("the snapshot has no users, so its clients have no credential: set the option `access` to `open`, or to \
+         `closed` and give them one"
+        .to_owned())
 }
 
 /// Adds the options that had closed the restored data, each with the last value that it had in the `earlier` versions,

@@ -266,7 +266,7 @@ impl<G: Group> FilesOf<G> {
             files_max,
             content_bytes_max,
         } = self.limits();
-        let actor = PutMode::Of(&source).actor();
+        let actor = PutMode::Of(&source).actor(self.inner.group.format());
         let command = Command::ChangeFrom {
             source,
             put,

@@ -63,7 +63,9 @@ impl<G: Group> FilesOf<G> {
             source: source.to_owned(),
             path: path.clone(),
         };
-        let proposed = self.propose_by(PutMode::Of(source).actor(), command).await;
+        let proposed = self
+            .propose_by(PutMode::Of(source).actor(self.inner.group.format()), command)
+            .await;
         match proposed.map_err(RemoveError::Propose)? {
             Outcome::Removed => Ok(()),
             _ => Err(RemoveError::NotFound(path)),
