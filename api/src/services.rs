@@ -223,15 +223,6 @@ impl ServiceSettings {
         }
     }
 
-    /// The CAs of the clients' certificates, if the service checks any.
-    #[must_use]
-    pub fn client_ca_file(&self) -> Option<&Path> {
-        match self {
-            Self::Kv(store) => store.client_ca_file.as_deref(),
-            _ => None,
-        }
-    }
-
     /// The options of a store; `None` for any other service.
     #[must_use]
     pub const fn store(&self) -> Option<&KvSettings> {

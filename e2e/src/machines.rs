@@ -268,7 +268,7 @@ impl Machines {
     }
 
     /// Prepares a request to a machine's admin port, with the group's token.
-    pub fn admin_request(&self, number: usize, path: &str) -> anyhow::Result<Curl> {
+    pub fn admin_request(&self, number: usize, path: &str) -> anyhow::Result<curl::Curl> {
         let token = std::fs::read_to_string(self.data(number).join("keys/token"))?;
         let url = format!("https://{}{path}", self.admin_address(number)?);
         Ok(curl(url).args(["--insecure"]).token(&token))

@@ -15,16 +15,22 @@ use super::{Declaration, LOCAL_ROOT, MemberConfig, ServiceKind, StoreAccess};
 pub const STORED: &str = "@stored";
 
 /// The options that name a file whose content the group stores.
-pub const FILE_OPTIONS: [&str; 5] = [
+pub const FILE_OPTIONS: [&str; 7] = [
     MAP_FILE,
+    CLIENT_CA,
+    CLIENT_CRL,
     "service.tokensFile",
     "service.usersFile",
     "service.tls.certFile",
     "service.tls.keyFile",
 ];
 
-/// The only one of [`FILE_OPTIONS`] whose file need not be UTF-8.
+/// A boot server's map file, which need not be UTF-8.
 pub const MAP_FILE: &str = "service.mapFile";
+/// The CAs of a store's clients. Revocation lists may follow them.
+pub const CLIENT_CA: &str = "service.clientCaFile";
+/// The revocation lists of those CAs. The group stores them in PEM.
+pub const CLIENT_CRL: &str = "service.clientCrlFile";
 
 /// Options by name.
 pub type Options = BTreeMap<String, Value>;
@@ -126,6 +132,14 @@ impl GroupConfig {
     #[must_use]
     pub fn access(&self) -> Option<StoreAccess> {
         StoreAccess::deserialize(self.options.get(StoreAccess::OPTION)?).ok()
+    }
+
+    /// Whether `option` is set. Revocation lists in the file of [`CLIENT_CA`] count for [`CLIENT_CRL`].
+    #[must_use]
+    pub fn has(&self, option: &str) -> bool {
+        let has_list = |cas: &String| cas.contains("-----BEGIN X509 CRL-----");
+        self.options.contains_key(option)
+            || option == CLIENT_CRL && self.files.get(CLIENT_CA).is_some_and(has_list)
     }
 
     /// The options of [`FILE_OPTIONS`] that are set, each with its path or [`STORED`].

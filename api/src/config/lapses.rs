@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use super::StoreAccess;
-use super::group::{GroupConfig, MAP_FILE};
+use super::group::{CLIENT_CA, CLIENT_CRL, GroupConfig, MAP_FILE};
 use super::read_rules::{NAMES, ReadRules, UPLOADS};
 
 /// One field that a configuration had, and its successor lacks.
@@ -35,8 +35,8 @@ impl std::fmt::Display for Lapse {
 /// The options whose absence opens access.
 const OPENING: [(&str, &str); 13] = [
     ("service.tokensFile", "turns authentication by tokens off"),
-    ("service.clientCaFile", "admits clients without a certificate"),
-    ("service.clientCrlFile", "admits revoked certificates"),
+    (CLIENT_CA, "admits clients without a certificate"),
+    (CLIENT_CRL, "admits revoked certificates"),
     (
         "service.allowedClientHostnames",
         "admits every certificate of the client CA",
@@ -95,7 +95,7 @@ impl Lapse {
                     .files
                     .get(option)
                     .is_some_and(|text| text.trim().is_empty());
-            config.options.contains_key(option) && !is_emptied
+            config.has(option) && !is_emptied
         };
         let restricts = |option| ReadRules::of(&current.only(option)).is_some();
         let mut lapses = Vec::new();

@@ -151,12 +151,12 @@ settings! {
         /// PEM bundle of client CAs. If set, clients must present a certificate signed by one of them (mTLS). Requires
         /// `tls`. Reloaded within seconds of a change; applies to new connections.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        [machine]
+        [live, of_pod]
         pub client_ca_file: Option<PathBuf>,
         /// Certificate revocation lists of the client CAs, in PEM or DER. Requires `clientCaFile`. Reloaded within
         /// seconds of a change; applies to new connections. Like etcd's `--client-crl-file`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        [machine]
+        [live, of_pod]
         pub client_crl_file: Option<PathBuf>,
         /// A TCP address that serves only etcd's `/metrics`, `/health`, `/livez`, `/readyz` and `/version`, by plain HTTP
         /// and without authentication. Like etcd's `--listen-metrics-urls`.

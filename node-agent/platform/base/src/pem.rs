@@ -1,9 +1,15 @@
 //! Certificates and keys in PEM, with errors that say what to do.
 
+use std::collections::BTreeSet;
 use std::io::Cursor;
 
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+
+use crate::parse::x509::{self, Name};
+
+/// The issuer of a revocation list, and the serial numbers in it.
+pub type RevocationList = (Name, BTreeSet<Vec<u8>>);
 
 /// Parses all certificates in a PEM file. `what` names the file in errors, such as `CA`.
 ///
@@ -17,6 +23,18 @@ pub fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static
         return Err(format!("the {what} file holds no certificate"));
     }
     Ok(all)
+}
+
+/// Parses all revocation lists in a PEM file, which may have none.
+///
+/// # Errors
+/// When the text is not valid PEM, or a list is malformed.
+pub fn revocation_lists(pem: &[u8]) -> Result<Vec<RevocationList>, String> {
+    let lists = CertificateRevocationListDer::pem_slice_iter(pem).map(|list| {
+        let list = list.map_err(|error| format!("a revocation list is not valid PEM: {error}"))?;
+        x509::revocations(&list).ok_or_else(|| "a revocation list is malformed".to_owned())
+    });
+    lists.collect()
 }
 
 /// Parses the first private key in a PEM file. The error never includes the file's content.

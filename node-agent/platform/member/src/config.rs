@@ -13,7 +13,8 @@
 //! | `closing.rs` | decides whether a store is closed |
 //! | `credentials.rs` | compares lists of tokens, users and host names |
 //! | `revocations.rs` | keeps a store's revoked tokens revoked |
-//! | `protections.rs` | keeps a machine from dropping its own restrictions by a slip |
+//! | `client_cas.rs` | a store's client CAs and revocation lists |
+//! | `protections.rs` | keeps an edge cache from dropping its own restrictions by a slip |
 //! | `history.rs`, `restore.rs` | read earlier versions, and the one in a backup |
 //! | `former_rules.rs` | the rules that protected a boot server's restored files |
 //! | `tokens.rs` | the admin tokens with a scope |
@@ -22,6 +23,7 @@
 
 mod change;
 mod check;
+mod client_cas;
 pub(crate) mod closing;
 mod credentials;
 pub mod document;

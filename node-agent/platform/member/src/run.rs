@@ -69,7 +69,7 @@ impl Args {
         Ok((config, machine))
     }
 
-    /// Reads the member's file as its author wrote it, and checks that it has lost none of the machine's restrictions.
+    /// Reads the member's file as its author wrote it, and checks that an edge cache has lost none of its restrictions.
     fn written(&self, own: &MemberConfig, machine: Option<&Machine>) -> anyhow::Result<serde_json::Value> {
         let written = self
             .config
@@ -78,8 +78,7 @@ impl Args {
             .transpose()?
             .into();
         // The operator holds such a change itself. Its edge caches have no seeds.
-        let is_own = own.deployment() == Deployment::Machine && (machine.is_some() || own.cache.is_none());
-        if is_own && machine.map(Machine::candidacy) != Some(Candidacy::Witness) {
+        if own.deployment() == Deployment::Machine && machine.is_some() && own.cache.is_some() {
             crate::config::protections::keep(own, &written)?;
         }
         Ok(written)

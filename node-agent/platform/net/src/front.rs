@@ -5,7 +5,7 @@
 //! - [`LeaderPort`] opens the port at which clients reach the leader, while this member is the leader.
 //! - [`Listener`] accepts TCP connections, and [`ConnectionLimit`] limits their number. [`Connections`] combines both
 //!   for request-response protocols. [`prepare_connection`] has the connections of dead clients closed.
-//! - [`Certificate`] holds the server's TLS certificate and the CAs of clients, and reloads them when their files
+//! - [`Certificate`] holds the server's TLS certificate, and [`ClientCas`] the CAs of clients. Both reload when their files
 //!   change.
 //! - [`Peers`] sends requests to the service on the leader or on another member.
 
@@ -18,7 +18,7 @@ mod port;
 mod socket;
 mod threads;
 
-pub use certificate::{Certificate, common_name, handshake_refusal, is_valid_for_any};
+pub use certificate::{Certificate, ClientCas, common_name, handshake_refusal, is_valid_for_any};
 pub use connections::{Connections, Serve};
 pub use limit::{ConnectionLimit, Permit};
 pub use listener::Listener;

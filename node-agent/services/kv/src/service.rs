@@ -14,7 +14,9 @@ use kv_server::{Metrics, Options};
 use member::config::{Effective, LiveConfig};
 use member::health::{ClientPorts, Port, Protocol};
 use member::service::{Inputs, Member, Started, serve, start_node};
+use net::front::ClientCas;
 use operator_api::Bytes;
+use operator_api::config::group::{CLIENT_CA, CLIENT_CRL};
 use operator_api::config::{KV_STORAGE_BYTES_MAX, KvSettings, ServiceSettings};
 use tokio::sync::watch;
 use tracing::warn;
@@ -115,8 +117,7 @@ async fn check_access_files(config: LiveConfig, shown: StatusHandle) -> Infallib
         if std::mem::replace(&mut admin_tokens, config.keys().tokens()) != admin_tokens {
             shown.note_rotation();
         }
-        let differing = config.compare_revocations(shown.revocations());
-        match shown.certificate_alarm().or(differing) {
+        match shown.certificate_alarm() {
             Some(alarm) => config.node().health().trouble(TLS_FILES, alarm),
             None => config.node().health().well(TLS_FILES),
         }
@@ -144,7 +145,13 @@ fn live_settings(inputs: Inputs<'_>, admin: Option<Arc<dyn AdminTokens>>) -> any
     let (limits, is_cache) = (&kv.limits, inputs.effective.config.cache.is_some());
     let tokens = inputs.get("service.tokensFile", kv.tokens_file.as_ref());
     let tokens = tokens.or_else(|| closed::no_tokens(inputs.effective, kv));
+    let (cas, crls) = (
+        inputs.get(CLIENT_CA, kv.client_ca_file.as_ref()),
+        inputs.get(CLIENT_CRL, kv.client_crl_file.as_ref()),
+    );
+    let client_cas = cas.map(|cas| ClientCas::load(cas, crls)).transpose();
     Ok(LiveSettings {
+        client_cas: client_cas.map_err(|why| anyhow!(why))?,
         entry: closed::entry(inputs.effective, kv)?,
         admin,
         settings: Arc::new(kv.clone()),

@@ -5,11 +5,12 @@ use base::blocking;
 use operator_api::admin::config::{
     ApplyConfig, ConfigApplied, ConfigEdited, EditConfig, OptionChange, Writer,
 };
-use operator_api::config::group::{GroupConfig, STORED, Scope};
+use operator_api::config::group::{CLIENT_CA, GroupConfig, STORED, Scope};
 use operator_api::config::read_rules::ReadRules;
 use operator_api::config::{Declaration, Deployment};
 use replication::ConfigError;
 
+use crate::config::client_cas;
 use crate::config::effective::{Effective, Part};
 use crate::config::effects::effects;
 use crate::config::live::LiveConfig;
@@ -252,6 +253,9 @@ impl LiveConfig {
             .kept
             .retain(|option, _| edit.writer == Writer::Apply && !named.contains(option));
         (next.config, next.writers) = (Some(config), writers);
+        if named.contains(CLIENT_CA) {
+            next.required.clear();
+        }
         if edit.keeps_rules {
             self.keep_rules(next, Vec::from_iter(ReadRules::of(&current)))?;
         }
@@ -336,10 +340,12 @@ impl LiveConfig {
             checked.refuse_flaw()?;
         }
         // Drop machine options and defaults, so that equal configurations compare equal.
-        Ok(GroupConfig {
-            files: config.files,
-            ..GroupConfig::of_member(&wanted.config, config.is_managed)
-        })
+        let mut stored = GroupConfig::of_member(&wanted.config, config.is_managed);
+        stored.options.retain(|option, _| {
+            !client_cas::OPTIONS.contains(&option.as_str()) || config.options.contains_key(option)
+        });
+        stored.files = config.files;
+        Ok(stored)
     }
 }
 

@@ -12,6 +12,7 @@ use base::StateFile;
 use base::atomic::Fsync;
 use keys::Authority;
 use operator_api::MemberConfig;
+use operator_api::config::group::{CLIENT_CA, CLIENT_CRL};
 use operator_api::config::{Deployment, StoreAccess};
 
 use crate::config::effective::Part;
@@ -21,8 +22,13 @@ use crate::config::version::Version;
 /// Marks a data directory that was empty when a release with the option `access` first used it.
 const FILE: &str = "closed-by-default.json";
 
-/// Members of older log formats can parse no configuration with these options.
-const OPTIONS: [&str; 2] = [StoreAccess::OPTION, "service.alternativeNames"];
+/// Members of older log formats would refuse or drop these options.
+const OPTIONS: [&str; 4] = [
+    StoreAccess::OPTION,
+    "service.alternativeNames",
+    CLIENT_CA,
+    CLIENT_CRL,
+];
 const FORMAT: u32 = 16;
 
 /// Whether this member keeps its store open while the group has no configuration. Call it before the node starts. Blocks.
@@ -61,22 +67,26 @@ impl LiveConfig {
     pub(super) fn complete_access(&self, next: &mut Version) -> anyhow::Result<()> {
         let own = self.own();
         next.keeps_open |= !is_closed_by_default(&own);
-        let has_options = |option| {
+        let is_set = |option: &&str| {
             next.config
                 .iter()
-                .any(|config| config.options.contains_key(option))
+                .any(|config| config.options.contains_key(*option))
         };
-        let may_have_older_peers = self.0.keeps_open && is_closed_by_default(&own);
-        anyhow::ensure!(
-            !(may_have_older_peers
-                && OPTIONS.into_iter().any(has_options)
-                && self.node().group_format() < FORMAT),
-            "upgrade all members and edge caches before you set access or alternativeNames"
-        );
+        if let Some(option) = OPTIONS
+            .into_iter()
+            .find(is_set)
+            .filter(|_| self.may_have_older_peers())
+        {
+            anyhow::bail!("upgrade all members and edge caches before the group stores {option}");
+        }
         if next.authority.is_none() && next.is_closed(&own) {
             next.authority = Some(Authority::generate()?);
         }
         Ok(())
+    }
+
+    pub(super) fn may_have_older_peers(&self) -> bool {
+        self.0.keeps_open && is_closed_by_default(&self.own()) && self.node().group_format() < FORMAT
     }
 
     /// Whether the store is open although nobody has said so.

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use operator_api::config::Declaration;
-use operator_api::config::group::{GroupConfig, NESTED, STORED, Scope, placeholder};
+use operator_api::config::group::{CLIENT_CA, GroupConfig, NESTED, STORED, Scope, placeholder};
 use operator_api::{MemberConfig, ServiceKind};
 use serde_json::Value;
 
@@ -84,6 +84,10 @@ fn group_config(
     let (mut fields, mut named) = (fields.clone(), BTreeSet::new());
     take_names(&mut fields, "", kind, &mut named);
     let mut group = GroupConfig::of_member(&typed(&fields, kind)?, false);
+    if fields["service"]["clientCaFile"].is_null() {
+        // `typed` has made one up.
+        group.options.remove(CLIENT_CA);
+    }
     let files = Vec::from_iter(
         group
             .file_options()

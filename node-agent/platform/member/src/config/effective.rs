@@ -7,11 +7,12 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow, ensure};
 use base::TextInput;
 use operator_api::MemberConfig;
-use operator_api::config::group::{GroupConfig, MAP_FILE, STORED, Scope, placeholder};
+use operator_api::config::group::{CLIENT_CRL, GroupConfig, MAP_FILE, STORED, Scope, placeholder};
 use operator_api::config::read_rules::ReadRules;
 use operator_api::config::{Declaration, Deployment, ServiceKind};
 use serde_json::Value;
 
+use crate::config::client_cas;
 use crate::config::effects::{CLIENT_HOSTS, READ_RULES, USERS};
 use crate::config::writers::{KIND, SOURCES, Writers};
 
@@ -92,6 +93,7 @@ impl Effective {
         let stays = |option: &str| {
             is_cache
                 && option != CLIENT_HOSTS
+                && !client_cas::OPTIONS.contains(&option)
                 && named.options.contains_key(option)
                 && writers.leave_to_files(option)
         };
@@ -114,7 +116,8 @@ impl Effective {
         let config = group.overlay_on(own, |option, scope| {
             // An edited option that needs a restart must take effect with that restart, before the log has it.
             let is_own = scope == Scope::Restart || part == Part::Cache && !READ_RULES.contains(&option);
-            !(stays(option) || is_own && writers.leave_to_files(option))
+            let is_unstored = client_cas::OPTIONS.contains(&option) && !group.options.contains_key(option);
+            !(stays(option) || is_unstored || is_own && writers.leave_to_files(option))
                 && part.takes(own.service.kind(), option, group.is_managed)
         });
         let config = config.map_err(|why| anyhow!(why))?;
@@ -219,6 +222,7 @@ fn only_refuses(option: &str, own: &GroupConfig, group: &GroupConfig) -> bool {
         rule["to"].is_null() && rule["template"].is_null() || group.items(option).any(|other| other == rule)
     };
     [USERS, CLIENT_HOSTS].contains(&option)
+        || client_cas::OPTIONS.contains(&option)
         || ReadRules::of(&own.only(option)).is_some() && own.items(option).all(is_kept)
 }
 
@@ -248,7 +252,11 @@ pub(super) fn stored_text(option: &str, input: &TextInput) -> anyhow::Result<Str
     if option == MAP_FILE {
         return Ok(base::bytes::escape(&bytes).into_owned());
     }
-    String::from_utf8(bytes).map_err(|_| anyhow!("{option}: {input} is not text in UTF-8"))
+    match String::from_utf8(bytes) {
+        Ok(text) => Ok(text),
+        Err(der) if option == CLIENT_CRL => Ok(pem::encode(&pem::Pem::new("X509 CRL", der.into_bytes()))),
+        Err(_) => Err(anyhow!("{option}: {input} is not text in UTF-8")),
+    }
 }
 
 /// Each machine's file may keep a source's files in another place.

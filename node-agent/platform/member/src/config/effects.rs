@@ -1,6 +1,6 @@
 //! What a change of the configuration takes away from clients, or opens to them. Pure.
 
-use operator_api::config::group::{GroupConfig, MAP_FILE};
+use operator_api::config::group::{CLIENT_CA, CLIENT_CRL, GroupConfig, MAP_FILE};
 use operator_api::config::read_rules::ReadRules;
 use operator_api::config::{Lapse, StoreAccess};
 use serde_json::Value;
@@ -8,7 +8,15 @@ use serde_json::Value;
 use crate::config::writers::SOURCES;
 
 /// The options that decide who may read a file or a key. Edge caches inherit them.
-pub(super) const READ_RULES: [&str; 5] = [NAMES, MAP_FILE, USERS, "service.ignoreCase", CLIENT_HOSTS];
+pub(super) const READ_RULES: [&str; 7] = [
+    NAMES,
+    MAP_FILE,
+    USERS,
+    "service.ignoreCase",
+    CLIENT_HOSTS,
+    CLIENT_CA,
+    CLIENT_CRL,
+];
 
 pub(super) const ADDRESSES: &str = "addresses";
 const NAMES: &str = "service.names";
@@ -16,7 +24,6 @@ const UPLOADS: &str = "service.uploads";
 pub(super) const TOKENS: &str = "service.tokensFile";
 pub(super) const USERS: &str = "service.usersFile";
 pub(super) const CLIENT_HOSTS: &str = "service.allowedClientHostnames";
-pub(super) const CLIENT_CA: &str = "service.clientCaFile";
 const REGISTERED_ONLY: &str = "service.registeredOnly";
 
 /// Whether a configuration keeps some clients from some data.
@@ -26,7 +33,7 @@ pub(super) fn restricts_access(config: &GroupConfig) -> bool {
 
 /// The options of `config` that close a whole service to clients without credentials.
 pub(super) fn closing_options(config: &GroupConfig) -> impl Iterator<Item = String> {
-    let all = [TOKENS, REGISTERED_ONLY, CLIENT_HOSTS].into_iter();
+    let all = [TOKENS, REGISTERED_ONLY, CLIENT_HOSTS, CLIENT_CA].into_iter();
     all.filter(|option| config.options.contains_key(*option))
         .map(str::to_owned)
 }
@@ -57,6 +64,9 @@ pub fn effects(
     let mut effects = Vec::from_iter(lapses.map(|lapse| lapse.effect.to_owned()));
     if next.options.contains_key(TOKENS) && !current.options.contains_key(TOKENS) {
         effects.push("refuses all clients without a token".to_owned());
+    }
+    if next.has(CLIENT_CA) && !current.has(CLIENT_CA) {
+        effects.push("refuses all clients without a certificate".to_owned());
     }
     match next.access().filter(|_| next.access() != current.access()) {
         Some(StoreAccess::Open) => {

@@ -97,18 +97,12 @@ pub(super) struct State {
     /// See [`Setup::written`].
     pub(super) written: Arc<Value>,
     pub(super) has_outage: bool,
-    /// A digest of the client certificates that this machine revokes.
-    pub(super) revocations: Option<u64>,
-    /// Since when most members revoke other ones.
-    pub(super) revocations_differ: Option<tokio::time::Instant>,
     /// Whether the member serves no client until its files, as they were at its start, are committed.
     awaits_edits: bool,
     /// Whether it has started without data.
     is_new: bool,
     /// See [`LiveConfig::has_checked_files`].
     has_checked_files: bool,
-    /// Whether this is a store's edge cache whose rules decide about client certificates.
-    checks_certificates: bool,
     is_reloaded: bool,
     /// Whether the file's settings for finding the group and for leading have changed since the start.
     has_new_machine_settings: bool,
@@ -152,7 +146,6 @@ impl LiveConfig {
             Ok(wanted)
         });
         let mut first = wanted.unwrap_or_else(|_| Effective::closed(&setup.own));
-        live.notice_certificate_rules(newest.as_ref());
         live.set_rules(Err(NoRules::Pending));
         first.config.timing = timing;
         live.0.effective.send_replace(Arc::new(first));
@@ -297,9 +290,9 @@ impl LiveConfig {
     /// Applies the newest version, and reports a failure. Returns whether it is in force.
     fn try_apply(&self, newest: Option<&ConfigVersion>, reconfigure: &Reconfigure) -> bool {
         let health = self.0.node.health();
-        self.notice_certificate_rules(newest);
         let Err(error) = self.apply(newest, reconfigure) else {
-            if self.0.state.borrow().checks_certificates && self.0.node.awaits_upstream_config() {
+            // The members never see the certificates of a cache's clients, so only the cache can refuse them.
+            if self.own().service.kind().has_client_ca() && self.0.node.awaits_upstream_config() {
                 return false;
             }
             if self.0.state.borrow().awaits_edits {
@@ -333,35 +326,9 @@ impl LiveConfig {
         false
     }
 
-    fn is_cache_with_client_ca(&self) -> bool {
-        self.0.part == Part::Cache && self.0.own.borrow().service.kind().has_client_ca()
-    }
-
-    /// Makes a store's edge cache depend on its rules from now on, if it has a client CA or its group checks
-    /// certificates. The members never see the certificates of a cache's clients, so only the cache can refuse them.
-    fn notice_certificate_rules(&self, newest: Option<&ConfigVersion>) {
-        if !self.is_cache_with_client_ca() || self.0.state.borrow().checks_certificates {
-            return;
-        }
-        let has_ca = self.own().service.client_ca_file().is_some();
-        let Version { config, required, .. } = newest
-            .and_then(|newest| self.open(newest).ok())
-            .unwrap_or_default();
-        if has_ca
-            || !required.is_empty()
-            || config.is_some_and(|group| group.options.contains_key(CLIENT_HOSTS))
-        {
-            self.0.state.send_modify(|state| state.checks_certificates = true);
-            self.set_rules(Err(NoRules::Pending));
-        }
-    }
-
     fn set_rules(&self, in_force: Result<Option<&ConfigVersion>, NoRules>) {
-        // A store's edge cache gets the group's tokens apart from the configuration, and forwards requests without them.
-        if !self.is_cache_with_client_ca() || self.0.state.borrow().checks_certificates {
-            self.0.node.set_rules(in_force);
-            self.0.state.send_modify(|state| state.no_rules = in_force.err());
-        }
+        self.0.node.set_rules(in_force);
+        self.0.state.send_modify(|state| state.no_rules = in_force.err());
     }
 
     /// Why this member cannot be ready, if it lacks the group's access rules.
@@ -380,14 +347,8 @@ impl LiveConfig {
             crate::config::protections::check(&self.own(), &written).map(drop)?;
         }
         let (wanted, stored) = self.wanted(newest)?;
-        if self.0.part != Part::Witness && !stored.required.is_empty() {
-            let own = crate::config::protections::of_machine(&self.own(), &stored.required);
-            let mut lacking = stored.required.difference(&own);
-            if let Some(option) =
-                lacking.find(|option| crate::config::protections::REQUIRABLE.contains(&option.as_str()))
-            {
-                anyhow::bail!("most members have {option}, and this machine lacks it: add it, and restart");
-            }
+        if self.0.part != Part::Witness {
+            super::client_cas::expect_required(&stored, &self.own())?;
         }
         let next = self.effective().changed_to(&wanted)?;
         reconfigure(&next)?;

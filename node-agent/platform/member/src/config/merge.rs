@@ -13,11 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use operator_api::admin::config::Writer;
 use operator_api::certificate::Validity;
 use operator_api::config::Lapse;
-use operator_api::config::group::GroupConfig;
+use operator_api::config::group::{CLIENT_CRL, GroupConfig};
 use operator_api::config::read_rules::ReadRules;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
+use crate::config::client_cas;
 use crate::config::credentials::{CREDENTIALS, after_removals, lapse, only_removes};
 use crate::config::effects::{ADDRESSES, effects};
 use crate::config::writers::{SOURCES, Writers};
@@ -59,8 +60,6 @@ pub struct OwnFiles {
     pub found: Comparison,
     /// The options that members compare while the group stores none.
     pub running: Option<Digests>,
-    /// What the member requires of clients' certificates, and what its group does; see `protections.rs`.
-    pub protections: Option<[BTreeSet<String>; 2]>,
     pub(super) config: GroupConfig,
     /// The version that was compared; 0 if none was.
     pub(super) version: u64,
@@ -179,7 +178,7 @@ pub(super) fn compare(baseline: Option<Digests>, facts: &Facts<'_>) -> Compariso
 fn unit_of(option: &str, stays_set: bool) -> &str {
     match stays_set {
         true if CERTIFICATE.contains(&option) => CERTIFICATE[0],
-        true if CREDENTIALS.contains(&option) => option,
+        true if CREDENTIALS.contains(&option) || client_cas::OPTIONS.contains(&option) => option,
         _ => "",
     }
 }
@@ -278,13 +277,16 @@ fn expiry(config: &GroupConfig) -> Option<i64> {
     Some(Validity::of(chain.first()?)?.until)
 }
 
-/// Line endings do not count, because copies of a file may differ in them.
+/// Line endings do not count, because copies of a file may differ in them. Nor does a new issue of the same revocations.
 fn digests(config: &GroupConfig, digest: &dyn Fn(&str) -> String) -> Digests {
     let digests = config.options.iter().map(|(option, value)| {
-        let text = config
-            .files
-            .get(option)
-            .map_or_else(|| value.to_string(), |text| text.replace("\r\n", "\n"));
+        let file = config.files.get(option);
+        let revoked = file
+            .filter(|_| option == CLIENT_CRL)
+            .and_then(|pem| client_cas::revoked(pem));
+        let text = revoked
+            .or_else(|| Some(file?.replace("\r\n", "\n")))
+            .unwrap_or_else(|| value.to_string());
         (option.clone(), digest(text.trim_end()))
     });
     digests.collect()

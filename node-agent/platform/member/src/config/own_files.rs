@@ -11,12 +11,12 @@ use operator_api::config::group::GroupConfig;
 use replication::{CONFIG_VERSIONS_MAX, NoRules};
 use tokio::time::Instant;
 
+use crate::config::client_cas;
 use crate::config::credentials::revives;
 use crate::config::effective::{Part, Reading, read_own_files};
 use crate::config::effects::restricts_access;
 use crate::config::live::LiveConfig;
 use crate::config::merge::{Digests, Edit, Facts, OwnFiles, PER_MACHINE, compare, shared_digests};
-use crate::config::protections::{CRL, of_machine, revoked};
 use crate::config::version::Version;
 
 const BASELINE_FILE: &str = "config-baseline.json";
@@ -78,9 +78,19 @@ impl LiveConfig {
             Some(group) if group.is_managed => {}
             Some(group) => {
                 let file = StateFile::new(&own.data_dir, BASELINE_FILE);
-                let (config, unreadable) = self.settled_files(&own);
+                let (mut config, unreadable) = self.settled_files(&own);
                 let before = (last.version > 0).then(|| last.found.baseline.clone());
                 let before = before.or_else(|| stored_baseline(&file));
+                // They become an edit when all members can store them.
+                for option in client_cas::OPTIONS
+                    .into_iter()
+                    .filter(|_| self.may_have_older_peers())
+                {
+                    let was_stored = before.as_ref().is_some_and(|before| before.contains_key(option));
+                    if !was_stored && !group.options.contains_key(option) {
+                        config.copy(option, group);
+                    }
+                }
                 let written = self.0.state.borrow().written.clone();
                 let facts = Facts {
                     own: &config,
@@ -101,12 +111,6 @@ impl LiveConfig {
                     tracing::warn!(%error, "cannot record the state of the configuration file");
                 }
                 (files.config, files.version) = (config, number);
-                let mut protections = of_machine(&own, &version.required);
-                let revocations = self.0.state.borrow().revocations;
-                // A member that is starting has not loaded its lists yet, and has no vote.
-                let is_known = revocations.is_some() || !protections.contains(CRL);
-                protections.extend(revocations.map(revoked));
-                files.protections = is_known.then(|| [protections, version.required.clone()]);
             }
             None => files.running = self.running_digests(),
         }

@@ -1,11 +1,10 @@
 //! How the configuration leaves a group, and what a restored group begins with.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use keys::{Keys, Label, Unreadable};
 use operator_api::MemberConfig;
-use operator_api::config::group::GroupConfig;
+use operator_api::config::group::{CLIENT_CRL, GroupConfig};
 use operator_api::config::read_rules::ReadRules;
 use operator_api::config::{Deployment, KvSettings, StoreAccess};
 use parking_lot::Mutex;
@@ -14,10 +13,10 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::config::check::first_taken;
+use crate::config::client_cas;
 use crate::config::closing::is_closed_by_default;
 use crate::config::effective::{Effective, Part, read_own_files};
 use crate::config::effects::{closing_options, restricts_access};
-use crate::config::protections::{CRL, REQUIRABLE, of_machine};
 use crate::config::revocations::Revoked;
 use crate::config::version::Version;
 
@@ -31,11 +30,9 @@ pub(super) fn export(keys: &Keys, own: &MemberConfig, bytes: &[u8], to: ExportTo
         return Some(exported);
     };
     let mut label = completed(Label::default(), &version);
-    // The group requires a new client CA or revocation list only once most members have it.
-    let options = GroupConfig::of_whole_file(own).options.into_keys();
-    label
-        .required
-        .extend(options.filter(|option| REQUIRABLE.contains(&option.as_str())));
+    // The group does not store those of a pod, or those that most machines lack.
+    let options = GroupConfig::of_whole_file(own);
+    label.required.extend(client_cas::restrictions(&options));
     Some(match to {
         ExportTo::Backup if label != Label::default() => keys::with_label(&exported, &label),
         ExportTo::EdgeCache if version.has_read_rules() || !version.required.is_empty() => exported,
@@ -50,7 +47,10 @@ fn completed(mut label: Label, version: &Version) -> Label {
     label
         .required
         .extend(version.config.iter().flat_map(closing_options));
-    label.required.extend(version.required.get(CRL).cloned());
+    label
+        .required
+        .extend(version.config.iter().flat_map(client_cas::restrictions));
+    label.required.extend(version.required.get(CLIENT_CRL).cloned());
     label.rules = version.config.as_ref().and_then(ReadRules::of);
     label.former_rules.splice(..0, version.former_rules.clone());
     label
@@ -118,10 +118,7 @@ pub(super) fn restore(
     let stored = kept.as_ref().and_then(|kept| kept.config.clone());
     let needs_own_files = stored.is_none() && label != Label::default();
     let mut present = stored.unwrap_or_else(|| read_own_files(own).0);
-    let of_machine = of_machine(own, &BTreeSet::new()).into_iter();
-    present
-        .options
-        .extend(of_machine.map(|option| (option, true.into())));
+    client_cas::complete(&mut present, own);
     expect_closed(&label, &present, kept.is_some())?;
     if needs_access {
         expect_stated_access(&present, own)?;
@@ -202,14 +199,14 @@ fn close_again(latest: &mut Version, label: &Label, earlier: impl Iterator<Item 
 fn expect_closed(label: &Label, present: &GroupConfig, is_archived: bool) -> Result<(), String> {
     let is_set = |option: &&String| match option.as_str() {
         Label::UNNAMED => restricts_access(present),
-        option => present.options.contains_key(option),
+        option => present.has(option),
     };
     label.required.iter().find(|option| !is_set(option)).map_or(Ok(()), |option| {
         Err(format!(
             "the new group would lack {}, which protected the backup's data: add it to the resource, to the options of \
              `local`, or to the members' files{}",
             base::printable(option),
-            if is_archived && !REQUIRABLE.contains(&option.as_str()) { " with --restore-without-config" } else { "" }
+            if is_archived && !client_cas::OPTIONS.contains(&option.as_str()) { " with --restore-without-config" } else { "" }
         ))
     })
 }

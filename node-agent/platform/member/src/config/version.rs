@@ -33,7 +33,7 @@ pub(super) struct Version {
     /// Since log format 14; see `former_rules.rs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former_rules: Vec<ReadRules>,
-    /// Since log format 15: the options of each machine that every member and edge cache must have; see `protections.rs`.
+    /// Only log format 15 adds to these: the options that every machine needs in its own file; see `client_cas.rs`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) required: BTreeSet<String>,
     /// Since log format 16, like the following fields; see `closing.rs`.

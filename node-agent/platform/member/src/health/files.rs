@@ -21,8 +21,6 @@ pub struct FilesReport {
     pub stale: Digests,
     overridden: Digests,
     notices: Vec<String>,
-    /// The member's own part of [`crate::config::OwnFiles::protections`].
-    pub protections: Option<BTreeSet<String>>,
 }
 
 impl FilesReport {
@@ -46,11 +44,6 @@ impl Monitor {
         recent.notices = notices;
     }
 
-    /// The [`FilesReport::protections`] of the other members.
-    pub fn peer_protections(&self) -> Vec<BTreeSet<String>> {
-        self.of_peers(|report| report.files.protections.clone())
-    }
-
     pub(super) fn files_report(&self) -> FilesReport {
         let files = self.0.observed.config.compared();
         let found = &files.found;
@@ -65,7 +58,6 @@ impl Monitor {
             stale: found.stale.clone(),
             overridden: found.overridden.clone(),
             notices: self.0.recent.lock().notices.clone(),
-            protections: files.protections.clone().map(|[own, _]| own),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The changes of the configuration that no command asks for: its first version, edits of the members' files, and
 //! automatic rollbacks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_client::{AdminClient, ClientError};
@@ -59,7 +59,6 @@ async fn write_files(live: &LiveConfig, monitor: &Monitor, seeds: usize) {
         }
         let size = awaited.unwrap_or(0);
         let mut problems = submit_edits(live, monitor, is_local, size).await;
-        require_protections(live, monitor).await;
         let unstored = store_first(live, monitor, is_local, size).await;
         for why in unstored.into_iter().chain(report_differences(live, monitor)) {
             problems.entry(GRACE).or_default().push(why);
@@ -94,30 +93,6 @@ fn have_joined(seeds: usize, live: &LiveConfig, monitor: &Monitor) -> bool {
         .iter()
         .filter(|member| member.voter || status.node_id == Some(member.id) || has_data(Some(member.id)));
     joined.count() >= seeds
-}
-
-/// On the leader: makes the group require each protection once most members have it, and until most lack it.
-async fn require_protections(live: &LiveConfig, monitor: &Monitor) {
-    let files = live.compared();
-    let Some([own, required]) = &files.protections else {
-        return;
-    };
-    let is_wanted = |option: &&String| {
-        let is_required = required.contains(*option);
-        let differs = |protections: &BTreeSet<String>| protections.contains(*option) != is_required;
-        let mut tally = monitor.tally(0, |_, other| other.protections.as_ref().is_some_and(differs));
-        tally.agreeing -= usize::from(!differs(own));
-        is_required != tally.is_majority(false)
-    };
-    let others = monitor.peer_protections();
-    let known = own.iter().chain(required).chain(others.iter().flatten());
-    let wanted = BTreeSet::from_iter(known.filter(is_wanted).cloned());
-    if wanted != *required
-        && let Err(error @ ChangeError::Invalid(_)) = live.require(wanted).await
-    {
-        tracing::warn!(%error, "cannot record what the members require of clients; retrying");
-        sleep(RETRY_AFTER).await;
-    }
 }
 
 /// Returns why the members' files cannot be stored. The group counts as having at least `size` members.

@@ -5,33 +5,24 @@ mod clients;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::pem::{certificate_refused, certificates, private_key};
 use base::{Reloadable, TextInput};
-use futures::FutureExt as _;
-use futures::future::{OptionFuture, join};
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
-use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use clients::ClientVerifier;
-pub use clients::{handshake_refusal, is_valid_for_any};
+pub use clients::{ClientCas, handshake_refusal, is_valid_for_any};
 
 /// A certificate chain and its key, for TLS 1.2 and 1.3. While [`Certificate::follow`] runs, changed files are reloaded
 /// for new connections; open connections are not affected. Invalid files are ignored. Clones share the certificate.
 #[derive(Debug, Clone)]
 pub struct Certificate {
     server: Reloadable<ServerTlsConfig>,
-    /// The client CAs and their revocation lists reload by themselves, so that a broken server certificate delays no
-    /// revocation.
-    clients: Option<Reloadable<Arc<ClientVerifier>>>,
 }
 
 struct ServerTlsConfig {
-    /// It asks for no client certificate.
     config: Arc<ServerConfig>,
     /// The first certificate of the chain: that of this server.
     own: CertificateDer<'static>,
@@ -50,63 +41,15 @@ impl Certificate {
     /// # Errors
     /// When the files cannot be read, or the key does not match the certificate. The message names the files.
     pub fn open(cert_file: &Path, key_file: &Path, protocols: &[&str]) -> Result<Self, String> {
-        Self::open_for(None, cert_file, key_file, protocols)
+        Self::load(cert_file.into(), key_file.into(), protocols)
     }
 
-    /// Like [`Certificate::open`]. With `client_ca_file`, clients must present a certificate that one of the CAs in it
-    /// signed (mTLS).
+    /// Like [`Certificate::open`], for PEM texts that may be in memory instead of in files.
     ///
     /// # Errors
     /// As [`Certificate::open`].
-    pub fn open_for(
-        client_ca_file: Option<&Path>,
-        cert_file: &Path,
-        key_file: &Path,
-        protocols: &[&str],
-    ) -> Result<Self, String> {
-        Self::load(
-            client_ca_file.map(Into::into),
-            cert_file.into(),
-            key_file.into(),
-            protocols,
-        )
-    }
-
-    /// Like [`Certificate::open_for`] with client CAs. It refuses the certificates that a list in `crl_file` revokes.
-    ///
-    /// # Errors
-    /// As [`Certificate::open`].
-    pub fn open_with_revocations(
-        (client_ca_file, crl_file): (&Path, &Path),
-        cert_file: &Path,
-        key_file: &Path,
-        protocols: &[&str],
-    ) -> Result<Self, String> {
-        let clients = vec![client_ca_file.into(), crl_file.into()];
-        Self::load_as(
-            Trust::Validated,
-            [cert_file.into(), key_file.into()],
-            Some(clients),
-            protocols,
-        )
-    }
-
-    /// Like [`Certificate::open_for`], for PEM texts that may be in memory instead of in files.
-    ///
-    /// # Errors
-    /// As [`Certificate::open`].
-    pub fn load(
-        client_cas: Option<TextInput>,
-        chain: TextInput,
-        key: TextInput,
-        protocols: &[&str],
-    ) -> Result<Self, String> {
-        Self::load_as(
-            Trust::Validated,
-            [chain, key],
-            client_cas.map(|cas| vec![cas]),
-            protocols,
-        )
+    pub fn load(chain: TextInput, key: TextInput, protocols: &[&str]) -> Result<Self, String> {
+        Self::load_as(Trust::Validated, [chain, key], protocols)
     }
 
     /// Like [`Certificate::load`], for clients that only compare the certificate's fingerprint. It may then be of X.509
@@ -115,64 +58,25 @@ impl Certificate {
     /// # Errors
     /// As [`Certificate::open`].
     pub fn load_pinned(chain: TextInput, key: TextInput, protocols: &[&str]) -> Result<Self, String> {
-        Self::load_as(Trust::Pinned, [chain, key], None, protocols)
+        Self::load_as(Trust::Pinned, [chain, key], protocols)
     }
 
-    /// `server` has the chain and the key. `clients` has the client CAs, and optionally their revocation lists.
-    fn load_as(
-        trust: Trust,
-        server: [TextInput; 2],
-        clients: Option<Vec<TextInput>>,
-        protocols: &[&str],
-    ) -> Result<Self, String> {
+    /// `server` has the chain and the key.
+    fn load_as(trust: Trust, server: [TextInput; 2], protocols: &[&str]) -> Result<Self, String> {
         let protocols: Vec<_> = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         let parse = move |contents: &[Vec<u8>]| tls_config(trust, &contents[0], &contents[1], &protocols);
-        let had_lists = AtomicBool::new(false);
-        let verifier = move |contents: &[Vec<u8>]| {
-            let verifier = ClientVerifier::new(&contents[0], contents.get(1).map(Vec::as_slice))?;
-            if had_lists.fetch_or(verifier.has_lists(), Ordering::Relaxed) && !verifier.has_lists() {
-                return Err("the revocation lists are gone, which admits revoked certificates: add a list, even an empty one".to_owned());
-            }
-            Ok(Arc::new(verifier))
-        };
-        Ok(Self {
-            server: Reloadable::load("certificate", server.into(), parse)?,
-            clients: clients
-                .map(|files| Reloadable::load("client CAs", files, verifier))
-                .transpose()?,
-        })
+        Reloadable::load("certificate", server.into(), parse).map(|server| Self { server })
     }
 
-    /// Reloads the files when they change; see [`Reloadable::watch`]. `report` gets the alarms of the certificate and of the
-    /// client CAs apart.
-    pub fn follow<R: Fn(Option<&str>) + Clone + Send>(
-        &self,
-        report: R,
-    ) -> impl Future<Output = ()> + Send + use<R> {
-        let clients = self.clients.as_ref().map(|clients| clients.watch(report.clone()));
-        join(self.server.watch(report), OptionFuture::from(clients)).map(drop)
+    /// Reloads the files when they change; see [`Reloadable::watch`].
+    pub fn follow<R: Fn(Option<&str>) + Send>(&self, report: R) -> impl Future<Output = ()> + Send + use<R> {
+        self.server.watch(report)
     }
 
-    /// The TLS configuration for a new connection.
-    ///
-    /// # Panics
-    /// Never: the same provider has made the server's configuration.
+    /// The TLS configuration for a new connection. It asks for no client certificate.
     #[must_use]
     pub fn config(&self) -> Arc<ServerConfig> {
-        let server = self.server.read(|server| server.config.clone());
-        let Some(clients) = &self.clients else {
-            return server;
-        };
-        let mut config = ServerConfig::builder_with_provider(server.crypto_provider().clone())
-            .with_safe_default_protocol_versions()
-            .expect("the provider has these versions")
-            .with_client_cert_verifier(clients.read(Arc::clone))
-            .with_cert_resolver(server.cert_resolver.clone());
-        // Disable session resumption: each connection must present its certificate, whose CA may no longer be trusted.
-        config.send_tls13_tickets = 0;
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.alpn_protocols.clone_from(&server.alpn_protocols);
-        Arc::new(config)
+        self.server.read(|server| server.config.clone())
     }
 
     /// The server's own certificate, without the rest of the chain.
@@ -181,23 +85,10 @@ impl Certificate {
         self.server.read(|server| server.own.clone())
     }
 
-    /// A digest of the client certificates that the lists in force revoke; `None` without a list.
-    #[must_use]
-    pub fn revocations(&self) -> Option<u64> {
-        self.clients
-            .as_ref()?
-            .read(|verifier| verifier.has_lists().then_some(verifier.digest))
-    }
-
-    /// Why the last reload failed, or which revocation list matches no CA.
+    /// Why the last reload failed.
     #[must_use]
     pub fn alarm(&self) -> Option<String> {
-        self.server.alarm().or_else(|| {
-            let clients = self.clients.as_ref()?;
-            clients
-                .alarm()
-                .or_else(|| clients.read(|verifier| verifier.doubt()))
-        })
+        self.server.alarm()
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) fn entry(effective: &Effective, kv: &KvSettings) -> anyhow::Result<En
     };
     let [chain, key] = authority.issue(names(effective, kv))?.map(|pem| in_memory(&pem));
     Ok(Entry::Closed {
-        certificate: Certificate::load(None, chain, key, &PROTOCOLS).map_err(|why| anyhow!(why))?,
+        certificate: Certificate::load(chain, key, &PROTOCOLS).map_err(|why| anyhow!(why))?,
         ca: authority.certificate.as_str().into(),
     })
 }

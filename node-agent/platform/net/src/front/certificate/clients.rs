@@ -1,43 +1,109 @@
 //! Verifies client certificates. `webpki` checks the chain, but rustls's own rules are those of the public web. Private CAs
 //! also issue certificates with `CA:TRUE`, with the usage "any", or on other curves, which Go and OpenSSL accept.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::parse::x509::{self, Name};
-use base::pem::certificates;
+use base::pem::{RevocationList, certificates, revocation_lists};
+use base::{Reloadable, TextInput};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{
-    AlgorithmIdentifier, CertificateDer, CertificateRevocationListDer, InvalidSignature, ServerName,
-    SignatureVerificationAlgorithm, UnixTime,
+    AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName, SignatureVerificationAlgorithm,
+    UnixTime,
 };
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{NoServerSessionStorage, ServerConfig};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, SignatureScheme,
 };
-use sha2::{Digest as _, Sha256};
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
 
 use super::algorithms::SUPPORTED;
 
+/// The CAs whose certificates a server requires of its clients (mTLS). They reload apart from the server's certificate, so
+/// that a broken one delays no revocation. Clones share them.
+#[derive(Debug, Clone)]
+pub struct ClientCas(Reloadable<Arc<ClientVerifier>>);
+
+impl ClientCas {
+    /// `cas` is a PEM bundle, which may hold revocation lists too. `crls` has further ones, in PEM or DER.
+    ///
+    /// # Errors
+    /// When an input cannot be read, or is invalid. The message names it.
+    pub fn load(cas: TextInput, crls: Option<TextInput>) -> Result<Self, String> {
+        let had_lists = AtomicBool::new(false);
+        let parse = move |contents: &[Vec<u8>]| {
+            let verifier = ClientVerifier::new(&contents[0], contents.get(1).map(Vec::as_slice))?;
+            let has_lists = !verifier.revoked.is_empty();
+            if had_lists.fetch_or(has_lists, Ordering::Relaxed) && !has_lists {
+                return Err("the revocation lists are gone, which admits revoked certificates: add a list, even an empty one".to_owned());
+            }
+            Ok(Arc::new(verifier))
+        };
+        Reloadable::load("client CAs", [cas].into_iter().chain(crls).collect(), parse).map(Self)
+    }
+
+    /// Reloads the files when they change; see [`Reloadable::watch`].
+    pub fn follow<R: Fn(Option<&str>) + Send>(&self, report: R) -> impl Future<Output = ()> + Send + use<R> {
+        self.0.watch(report)
+    }
+
+    /// The TLS configuration of `server` for a new connection whose client must present a certificate.
+    ///
+    /// # Panics
+    /// Never: the same provider has made the server's configuration.
+    #[must_use]
+    pub fn required_by(&self, server: &ServerConfig) -> Arc<ServerConfig> {
+        let mut config = ServerConfig::builder_with_provider(server.crypto_provider().clone())
+            .with_safe_default_protocol_versions()
+            .expect("the provider has these versions")
+            .with_client_cert_verifier(self.0.read(Arc::clone))
+            .with_cert_resolver(server.cert_resolver.clone());
+        // Disable session resumption: each connection must present its certificate, whose CA may no longer be trusted.
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.alpn_protocols.clone_from(&server.alpn_protocols);
+        Arc::new(config)
+    }
+
+    /// Checks the certificates that a client has presented in an earlier handshake, its own first.
+    ///
+    /// # Errors
+    /// Why a handshake would fail now.
+    pub fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), rustls::Error> {
+        let (own, issuers) = chain
+            .split_first()
+            .ok_or(rustls::Error::NoCertificatesPresented)?;
+        self.0.read(|verifier| {
+            verifier
+                .verify_client_cert(own, issuers, UnixTime::now())
+                .map(drop)
+        })
+    }
+
+    /// Why the last reload failed, or which revocation list matches no CA.
+    #[must_use]
+    pub fn alarm(&self) -> Option<String> {
+        self.0
+            .alarm()
+            .or_else(|| self.0.read(|verifier| verifier.doubt()))
+    }
+}
+
 /// The trusted CAs, and the certificates that they have revoked.
 #[derive(Debug)]
-pub(super) struct ClientVerifier {
+struct ClientVerifier {
     trusted: RootCertStore,
     subjects: Vec<DistinguishedName>,
     /// The subjects of the trusted CAs.
     names: Vec<Name>,
-    /// The issuer and the serial numbers of each list.
-    revoked: Vec<(Name, BTreeSet<Vec<u8>>)>,
-    /// Equal for lists that revoke the same certificates, whenever they were issued.
-    pub(super) digest: u64,
+    revoked: Vec<RevocationList>,
 }
 
 impl ClientVerifier {
-    /// `cas` is a PEM bundle, which may hold revocation lists too. `crls` has further ones, in PEM or DER.
-    pub(super) fn new(cas: &[u8], crls: Option<&[u8]>) -> Result<Self, String> {
+    fn new(cas: &[u8], crls: Option<&[u8]>) -> Result<Self, String> {
         let (mut trusted, mut names) = (RootCertStore::empty(), Vec::new());
         for ca in certificates(cas, "client CA")? {
             names.extend(x509::subject(&ca));
@@ -45,30 +111,26 @@ impl ClientVerifier {
                 .add(ca)
                 .map_err(|error| format!("a client CA certificate is invalid: {error}"))?;
         }
-        let mut lists = lists_in_pem(cas)?;
+        let mut revoked = revocation_lists(cas)?;
         if let Some(crls) = crls {
-            match lists_in_pem(crls)? {
-                none if none.is_empty() => lists.push(crls.to_vec().into()),
-                some => lists.extend(some),
+            match revocation_lists(crls)? {
+                none if none.is_empty() => revoked.push(
+                    x509::revocations(crls)
+                        .ok_or("a revocation list is invalid: it must be in PEM or DER")?,
+                ),
+                some => revoked.extend(some),
             }
         }
-        let revoked: Option<_> = lists.iter().map(|list| x509::revocations(list)).collect();
-        let revoked: Vec<_> = revoked.ok_or("a revocation list is invalid: it must be in PEM or DER")?;
         Ok(Self {
             subjects: trusted.subjects(),
-            digest: digest(&revoked),
             revoked,
             names,
             trusted,
         })
     }
 
-    pub(super) const fn has_lists(&self) -> bool {
-        !self.revoked.is_empty()
-    }
-
     /// Names the first list that matches no trusted CA.
-    pub(super) fn doubt(&self) -> Option<String> {
+    fn doubt(&self) -> Option<String> {
         let (issuer, _) = self
             .revoked
             .iter()
@@ -134,25 +196,6 @@ impl ClientVerifier {
         }
         Ok(())
     }
-}
-
-fn digest(revoked: &[(Name, BTreeSet<Vec<u8>>)]) -> u64 {
-    let pairs = revoked.iter().flat_map(|(issuer, serials)| {
-        let issuer = Sha256::digest(issuer.to_string());
-        serials.iter().map(move |serial| (issuer, serial))
-    });
-    let mut hash = Sha256::new();
-    for (issuer, serial) in BTreeSet::from_iter(pairs) {
-        hash.update(issuer);
-        hash.update(serial);
-    }
-    let bytes = hash.finalize();
-    u64::from_be_bytes(std::array::from_fn(|index| bytes[index]))
-}
-
-fn lists_in_pem(pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
-    let lists = CertificateRevocationListDer::pem_slice_iter(pem).collect::<Result<_, _>>();
-    lists.map_err(|error| format!("a revocation list is not valid PEM: {error}"))
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -392,11 +435,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn ca_file_that_loses_its_list_is_refused_and_the_revocation_stays() {
         let (dir, ca) = (tempfile::tempdir().unwrap(), ca("ca"));
-        let [cas, cert, key] = ["cas", "cert", "key"].map(|name| dir.path().join(name));
+        let cas = dir.path().join("cas");
         std::fs::write(&cas, ca.pem() + &revoking(&ca, 7).pem().unwrap()).unwrap();
-        std::fs::write(&cert, ca.pem()).unwrap();
-        std::fs::write(&key, ca.key().serialize_pem()).unwrap();
-        let server = crate::front::Certificate::open_for(Some(&cas), &cert, &key, &[]).unwrap();
+        let server = ClientCas::load(cas.as_path().into(), None).unwrap();
         std::fs::write(&cas, ca.pem()).unwrap();
         let reloaded = tokio::sync::Notify::new();
         tokio::select! {
@@ -405,13 +446,7 @@ mod tests {
         }
         assert!(server.alarm().unwrap().contains("revocation lists are gone"));
         let revoked = issue(&ca, |params| params.serial_number = Some(7.into()));
-        assert!(
-            server
-                .clients
-                .unwrap()
-                .read(|verifier| refusal(verifier, &revoked))
-                .contains("is revoked")
-        );
+        assert!(handshake_refusal(&server.check(&[revoked]).unwrap_err()).contains("is revoked"));
     }
 
     #[test]

@@ -15,12 +15,14 @@ use crate::requests::metrics::Metrics;
 /// The options in force, and what is derived or loaded from them. A change closes no connection.
 #[derive(Debug, Clone)]
 pub struct LiveSettings {
-    /// The options as they are declared. Of addresses and TLS files, only the values at the start count.
+    /// The options as they are declared. Of addresses and `tls`, only the values at the start count.
     pub settings: Arc<KvSettings>,
     /// The storage quota that applies to this process, in bytes.
     pub quota_bytes: u64,
     /// The clients' tokens. Without them, every client has all rights.
     pub tokens: Option<Reloadable<Tokens>>,
+    /// The CAs of which clients need a certificate.
+    pub client_cas: Option<net::front::ClientCas>,
     /// Whether the store is closed.
     pub entry: Entry,
     /// The group's admin tokens. Only the value at the start counts.

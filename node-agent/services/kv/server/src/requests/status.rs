@@ -88,12 +88,6 @@ impl StatusHandle {
         self.authenticator()?.certificate_alarm()
     }
 
-    /// A digest of the client certificates that are revoked here; `None` without a revocation list.
-    #[must_use]
-    pub fn revocations(&self) -> Option<u64> {
-        self.authenticator()?.revocations()
-    }
-
     pub(crate) fn authenticator(&self) -> Option<&Authenticator> {
         self.0.get().map(|(_, authenticator)| authenticator)
     }

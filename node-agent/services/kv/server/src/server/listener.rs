@@ -63,6 +63,7 @@ pub(super) struct ClientConnection {
     /// The common name of the client's certificate; empty if it has none, and `None` without a certificate.
     name: Option<Arc<str>>,
     certificate: Option<Arc<CertificateDer<'static>>>,
+    early_chain: Option<Arc<EarlyChain>>,
     channel: Channel,
     /// The client's IP address, for the audit log.
     address: HeaderValue,
@@ -82,6 +83,7 @@ impl ClientConnection {
             name: None,
             certificate: None,
             channel: Channel::Plain,
+            early_chain: None,
             address: HeaderValue::from_static(""),
         }
     }
@@ -106,7 +108,8 @@ impl ClientConnection {
             }
             self.handles
                 .authenticator
-                .enter(self.channel, request.headers())?;
+                .enter(self.channel, self.certificate.is_some(), request.headers())?;
+            self.check_early_chain()?;
         }
         // The handshake may be older than the rules, for example on a member that was still joining.
         if let Err(why) = self.check_hostname() {
@@ -117,6 +120,22 @@ impl ClientConnection {
             .identify(self.name.as_deref(), request.headers_mut());
         request.headers_mut().insert(CLIENT_ADDRESS, self.address.clone());
         Ok(Admitted(request))
+    }
+
+    /// Checks a certificate that was presented before the group's CAs and revocation lists were in force here.
+    fn check_early_chain(&self) -> Result<(), Refusal> {
+        let Some(early) = &self.early_chain else {
+            return Ok(());
+        };
+        let checked = early.checked.get_or_init(|| {
+            let cas = self.handles.authenticator.client_cas();
+            cas.map_or(Ok(()), |cas| {
+                cas.check(&early.chain).map_err(|error| handshake_refusal(&error))
+            })
+        });
+        checked
+            .clone()
+            .map_err(|why| Refusal::new(StatusCode::UNAUTHORIZED, why))
     }
 
     /// Checks the client's certificate against `allowedClientHostnames`.
@@ -177,6 +196,12 @@ impl ClientConnection {
     }
 }
 
+/// A client's certificates from a handshake that is older than the rules, and the result of their second check.
+struct EarlyChain {
+    chain: Vec<CertificateDer<'static>>,
+    checked: std::sync::OnceLock<Result<(), String>>,
+}
+
 impl Serve for ClientConnection {
     async fn serve(mut self, stream: TcpStream, is_full: bool) {
         let eviction = EvictionSignal::default();
@@ -221,6 +246,7 @@ async fn serve_tls(stream: TcpStream, client: ClientConnection) {
     let is_own_machine =
         stream.peer_addr().ok().map(|peer| peer.ip()) == stream.local_addr().ok().map(|own| own.ip());
     let authenticator = &client.handles.authenticator;
+    let is_early = client.handles.cluster.replica().rules().is_err();
     let handshake = async {
         let started = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
         let of_admin = started
@@ -239,8 +265,16 @@ async fn serve_tls(stream: TcpStream, client: ClientConnection) {
             let session = stream.get_ref().1;
             let own = session.peer_certificates().and_then(<[_]>::first);
             let name = own.map(|own| Arc::<str>::from(common_name(own).unwrap_or_default()));
+            let early_chain = session
+                .peer_certificates()
+                .filter(|_| is_early)
+                .map(|chain| EarlyChain {
+                    chain: chain.to_vec(),
+                    checked: std::sync::OnceLock::new(),
+                });
             let client = ClientConnection {
                 name,
+                early_chain: early_chain.map(Arc::new),
                 channel,
                 certificate: own.cloned().map(Arc::new),
                 ..client

@@ -112,6 +112,7 @@ impl Front {
                 settings: Arc::new(declared),
                 quota_bytes: u64::MAX,
                 tokens: None,
+                client_cas: None,
                 entry: crate::server::Entry::Open,
                 admin: None,
             },

@@ -602,13 +602,14 @@ impl Group {
         }];
         let tls = self.access.tls.clone();
         settings.tls = tls.map(|(cert_file, key_file)| ServerTls { cert_file, key_file });
-        settings.client_ca_file.clone_from(&self.access.client_ca);
+        let client_ca = self.access.client_ca.as_deref();
         let tokens = self.access.tokens.as_deref();
         kv_server::server::LiveSettings {
             settings: settings.into(),
             quota_bytes: self.quota_bytes,
             entry: kv_server::server::Entry::Open,
             admin: None,
+            client_cas: client_ca.map(|file| net::front::ClientCas::load(file.into(), None).unwrap()),
             tokens: tokens.map(|file| kv_server::server::load_tokens(file.into()).unwrap()),
         }
     }

@@ -17,7 +17,7 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use kv_api::Refusal;
 use kv_core::auth::{Auth, Need};
 use kv_core::{KvState, OfflineWrite, Owner, Span};
-use net::front::Certificate;
+use net::front::{Certificate, ClientCas};
 use replication::{NodeId, Replica, ServeError};
 use rustls::ServerConfig;
 use subtle::ConstantTimeEq as _;
@@ -61,12 +61,13 @@ pub struct Authenticator {
     /// The certificate of the option `tls`. It takes the place of the one in `entry`.
     certificate: Option<Certificate>,
     entry: watch::Sender<Entry>,
+    client_cas: watch::Sender<Option<ClientCas>>,
     admin: Option<Arc<dyn AdminTokens>>,
     /// On an edge cache, the upstream group, whose tokens apply too; `None` on a member.
     upstream: Option<Arc<dyn Upstream>>,
     /// Prefix of the internal `Authorization` header that carries the name from a client's certificate. It is random
     /// and never leaves this process, so no client can forge that header.
-    proof: Option<Arc<str>>,
+    proof: Arc<str>,
     /// Notified when the tokens may have changed.
     changed: watch::Sender<()>,
     /// Counts the replacements of `tokens`.
@@ -82,14 +83,8 @@ impl Authenticator {
         upstream: Option<Arc<dyn Upstream>>,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
-        let files = &live.settings;
-        let (client_ca, crl) = (files.client_ca_file.as_deref(), files.client_crl_file.as_deref());
-        let certificate = files.tls.as_ref().map(|tls| match client_ca.zip(crl) {
-            Some(clients) => {
-                Certificate::open_with_revocations(clients, &tls.cert_file, &tls.key_file, &PROTOCOLS)
-            }
-            None => Certificate::open_for(client_ca, &tls.cert_file, &tls.key_file, &PROTOCOLS),
-        });
+        let tls = live.settings.tls.as_ref();
+        let certificate = tls.map(|tls| Certificate::open(&tls.cert_file, &tls.key_file, &PROTOCOLS));
         let certificate = certificate.transpose().map_err(ServeError)?;
         let changed = upstream
             .as_ref()
@@ -100,7 +95,8 @@ impl Authenticator {
         let authenticator = Self {
             replica,
             upstream,
-            proof: client_ca.map(|_| random_proof()).transpose()?,
+            proof: random_proof()?,
+            client_cas: watch::Sender::new(None),
             tokens: watch::Sender::new(None),
             file_alarm: watch::Sender::new(None),
             certificate,
@@ -114,7 +110,7 @@ impl Authenticator {
         Ok(authenticator)
     }
 
-    /// Replaces the tokens, and starts the task that reloads them. The task of the former ones ends by itself.
+    /// Replaces the tokens and client CAs, and starts the tasks that reload them. Those of the former ones end by themselves.
     pub(crate) fn set_tokens(&self, live: &LiveSettings, tasks: &TaskTracker) {
         if let Some(tokens) = &live.tokens {
             let (changed, generation) = (self.changed.clone(), self.generation.clone());
@@ -124,12 +120,16 @@ impl Authenticator {
                 log_change(alarm);
             }));
         }
+        if let Some(cas) = &live.client_cas {
+            tasks.spawn(cas.follow(log_change));
+        }
         self.replace_tokens(live);
     }
 
     pub(crate) fn replace_tokens(&self, live: &LiveSettings) {
         self.tokens.send_replace(live.tokens.clone());
         self.entry.send_replace(live.entry.clone());
+        self.client_cas.send_replace(live.client_cas.clone());
         let seconds = live.settings.limits.user_token_seconds;
         self.token_ttl
             .send_replace(seconds.map(|seconds| Duration::from_secs(seconds.get().into())));
@@ -143,10 +143,16 @@ impl Authenticator {
     }
 
     /// Checks that the store takes a request over `channel`.
-    pub(crate) fn enter(&self, channel: Channel, headers: &HeaderMap) -> Result<(), Refusal> {
-        let lacks_certificate = channel == Channel::AdminTls
-            && self.proof.is_some()
-            && !Credential::bearer(headers).is_some_and(|credential| self.is_admin(&credential));
+    pub(crate) fn enter(
+        &self,
+        channel: Channel,
+        has_certificate: bool,
+        headers: &HeaderMap,
+    ) -> Result<(), Refusal> {
+        let is_admin = || Credential::bearer(headers).is_some_and(|credential| self.is_admin(&credential));
+        let lacks_certificate = !has_certificate
+            && self.client_cas.borrow().is_some()
+            && !(channel == Channel::AdminTls && is_admin());
         self.entry.borrow().admit(channel, lacks_certificate)
     }
 
@@ -446,13 +452,13 @@ impl Authenticator {
 
     /// Adds the common name of the client's certificate to a request without a token.
     pub fn identify(&self, name: Option<&str>, headers: &mut HeaderMap) {
-        let (Some(name), Some(proof)) = (name, &self.proof) else {
+        let Some(name) = name else {
             return;
         };
         if headers.contains_key(AUTHORIZATION) || headers.contains_key(ETCD_TOKEN) {
             return;
         }
-        if let Ok(mut header) = HeaderValue::from_bytes(format!("{proof}{name}").as_bytes()) {
+        if let Ok(mut header) = HeaderValue::from_bytes(format!("{}{name}", self.proof).as_bytes()) {
             header.set_sensitive(true);
             headers.insert(AUTHORIZATION, header);
         }
@@ -460,7 +466,7 @@ impl Authenticator {
 
     /// Reads the certificate name that [`Authenticator::identify`] added to a request.
     fn certified(&self, headers: &HeaderMap) -> Option<Arc<str>> {
-        let proof = self.proof.as_ref()?.as_bytes();
+        let proof = self.proof.as_bytes();
         let (given, name) = headers
             .get(AUTHORIZATION)?
             .as_bytes()
@@ -476,10 +482,19 @@ impl Authenticator {
 
     /// The TLS configuration for new connections; `None` if clients use plain TCP.
     pub fn tls(&self) -> Option<Arc<ServerConfig>> {
-        match (&self.certificate, &*self.entry.borrow()) {
-            (Some(certificate), _) | (None, Entry::Closed { certificate, .. }) => Some(certificate.config()),
-            (None, Entry::Open | Entry::Pending) => None,
-        }
+        let server = match (&self.certificate, &*self.entry.borrow()) {
+            (Some(certificate), _) | (None, Entry::Closed { certificate, .. }) => certificate.config(),
+            (None, Entry::Open | Entry::Pending) => return None,
+        };
+        Some(
+            self.client_cas()
+                .map(|cas| cas.required_by(&server))
+                .unwrap_or(server),
+        )
+    }
+
+    pub(crate) fn client_cas(&self) -> Option<ClientCas> {
+        self.client_cas.borrow().clone()
     }
 
     /// Whether the option `tls` is set, so that the ports speak nothing else.
@@ -508,12 +523,9 @@ impl Authenticator {
         own.or_else(|| self.upstream.as_ref()?.tokens_alarm())
     }
 
-    pub(crate) fn revocations(&self) -> Option<u64> {
-        self.certificate.as_ref()?.revocations()
-    }
-
     pub(crate) fn certificate_alarm(&self) -> Option<String> {
-        self.certificate.as_ref().and_then(Certificate::alarm)
+        let own = self.certificate.as_ref().and_then(Certificate::alarm);
+        own.or_else(|| self.client_cas()?.alarm())
     }
 
     /// The section on tokens and TLS for the status page.
