@@ -31,7 +31,7 @@ pub use crate::services::tftp::{TftpOptions, TftpSettings};
 pub use crate::services::{
     Description, Listeners, OtherSettings, Protocol, ServiceKind, ServiceSettings, Unknown,
 };
-pub use archive::{
+pub use archive::{GroupKeys, 
     ArchiveConfig, ArchivedBackup, ContinuousBackup, DEFAULT_KEEP_VARIABLE, OWN_ARCHIVE_VARIABLE,
     SCHEDULE_VARIABLE,
 };

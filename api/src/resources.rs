@@ -37,7 +37,7 @@ pub use crate::services::tftp::resource::{
 };
 pub(crate) use backup::archive_is_named;
 pub use backup::{
-    ArchiveSpec, ArchiveType, BackupKeep, BackupOf, BackupOptions, BackupState, BackupStatus, BackupTrial,
+    ArchiveEncryption, ArchiveSpec, ArchiveType, BackupKeep, BackupOf, BackupOptions, BackupState, BackupStatus, BackupTrial,
     ContinuousSpec, GroupKind, QuorateBackup, QuorateBackupSpec, RecoverablePeriod, S3Archive, VolumeArchive,
     WebIdentity,
 };

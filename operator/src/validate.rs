@@ -216,10 +216,17 @@ pub(crate) fn admit<K: Group>(resource: &K, settings: &Settings) -> Result<Valid
             && conditions.all(|condition| condition.reason != Invalid::REASON)
     });
     let group = validate(resource, settings)?;
-    match (!was_accepted).then(|| resource.flaw()).flatten() {
+    match (!was_accepted).then(|| resource.flaw().or_else(|| unstated_encryption(resource))).flatten() {
         Some(flaw) => Err(Invalid::Service(flaw)),
         None => Ok(group),
     }
+}
+
+fn unstated_encryption<K: Group>(resource: &K) -> Option<String> {
+    let archive = &resource.group().backup.as_ref()?.archive;
+    (archive.encryption_secret_ref.is_none() && archive.encryption.is_none()).then(|| {
+        "backup.archive names no key: set `encryptionSecretRef`, or `encryption: None` for backups in plain text".to_owned()
+    })
 }
 
 /// Validates a resource and fills in the operator's defaults.

@@ -120,6 +120,9 @@ endpoints! {
         /// elsewhere than this archive.
         RESTORED_ELSEWHERE: Get "/v1/backup/restored-elsewhere", Token(&[Backup]);
         fn restored_elsewhere(query: &ArchiveQuery) -> Option<u64>;
+        /// To any member: the keys that encrypt the group's backups; none unless it runs on machines.
+        BACKUP_KEYS: Get "/v1/backup/keys", Token(&[Backup]);
+        fn backup_keys() -> operator_api::config::GroupKeys;
         /// To any member: reports on scheduled backups.
         RECORD_BACKUP: Post "/v1/backup/record", Token(&[Backup]), timeout = Timeout::Membership;
         fn record_backup(record: &RecordBackup);

@@ -32,9 +32,23 @@ pub struct ArchiveConfig {
     /// server's certificate. Default: the environment variables themselves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_dir: Option<PathBuf>,
-    /// A file with the key that encrypts the backups. Without it they are not encrypted.
+    /// A file with the key that encrypts the backups. Default: on machines, a key from the group's secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
+    /// No option: the process that opens the archive adds them.
+    #[serde(skip)]
+    pub group_keys: GroupKeys,
+}
+
+/// The keys that a group on machines derives for its backups, that of the secret in force first. They encrypt unless a key
+/// file is named.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupKeys(pub Vec<String>);
+
+impl std::fmt::Debug for GroupKeys {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("GroupKeys")
+    }
 }
 
 /// One of the backups in an archive.

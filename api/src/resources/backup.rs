@@ -99,7 +99,9 @@ pub struct BackupKeep {
     validation = Rule::new("(self.type == 'S3') == has(self.s3)")
         .message("`s3` must be set with type 'S3', and may not be set otherwise"),
     validation = Rule::new("(self.type == 'PersistentVolumeClaim') == has(self.persistentVolumeClaim)")
-        .message("`persistentVolumeClaim` must be set with type 'PersistentVolumeClaim', and may not be set otherwise")
+        .message("`persistentVolumeClaim` must be set with type 'PersistentVolumeClaim', and may not be set otherwise"),
+    validation = Rule::new("!has(self.encryption) || !has(self.encryptionSecretRef)")
+        .message("`encryption: None` contradicts `encryptionSecretRef`")
 )]
 #[non_exhaustive]
 pub struct ArchiveSpec {
@@ -113,9 +115,19 @@ pub struct ArchiveSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent_volume_claim: Option<VolumeArchive>,
     /// A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from
-    /// `openssl rand -hex 32`. The backups cannot be restored without this key. Default: no encryption.
+    /// `openssl rand -hex 32`. The backups cannot be restored without this key. Required, unless `encryption` is `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption_secret_ref: Option<SecretKeyRef>,
+    /// `None` stores the backups in plain text, with all values, files and password hashes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<ArchiveEncryption>,
+}
+
+/// States that an archive has no key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum ArchiveEncryption {
+    /// The backups are not encrypted.
+    None,
 }
 
 /// The type of storage for backups.

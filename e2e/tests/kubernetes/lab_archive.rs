@@ -113,7 +113,7 @@ fn groups<'a>(
     bucket: &Value,
     from: Option<&str>,
 ) -> (TftpCluster<'a>, KvCluster<'a>, AdcHub<'a>) {
-    let volume = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "backups"}});
+    let volume = json!({"type": "PersistentVolumeClaim", "encryption": "None", "persistentVolumeClaim": {"claimName": "backups"}});
     let boot = backed_up("TftpCluster", "boot", bucket, from);
     let settings = backed_up("KvCluster", "settings", &volume, from);
     let chat = backed_up("AdcHub", "chat", bucket, from);

@@ -48,7 +48,7 @@ fn backup_and_restore_use_the_token_of_the_service_account() -> anyhow::Result<(
         });
         let saved = Setup::kv().members(1).fields(json!({
             "drainSeconds": 0, "storage": {"type": "Ephemeral", "whenDeleted": "Delete"},
-            "backup": {"archive": {"type": "S3", "s3": s3}},
+            "backup": {"archive": {"type": "S3", "encryption": "None", "s3": s3}},
             "restoreFrom": {"type": "Archive", "optional": true},
         }));
         saved.pods(space, "saved")?;

@@ -57,7 +57,7 @@ fn typo_in_a_spec_holds_back_neither_revocation_nor_backups_nor_repair() -> anyh
         keep_tokens(space, &[KEPT, REMOVED]);
         space.apply(super::scheduled_backups::ARCHIVE)?;
         let archive =
-            json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "archive"}});
+            json!({"type": "PersistentVolumeClaim", "encryption": "None", "persistentVolumeClaim": {"claimName": "archive"}});
         let spec = json!({
             "replicas": 1, "timing": "Edge", "storage": {"size": "1.5Gi"},
             "limits": {"storageBytesMax": "1Gi"},
@@ -102,7 +102,7 @@ fn typo_in_a_spec_holds_back_neither_revocation_nor_backups_nor_repair() -> anyh
 fn resource_that_cannot_be_decoded_affects_only_itself() -> anyhow::Result<()> {
     ClusterTest::shared("undecodable").run_without_operator(|space| {
         let archive =
-            json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "archive"}});
+            json!({"type": "PersistentVolumeClaim", "encryption": "None", "persistentVolumeClaim": {"claimName": "archive"}});
         let restore = json!({"type": "Archive", "archive": {"before": "9999-12-31T23:59:59Z"}});
         let spec = json!({"backup": {"archive": archive}, "restoreFrom": restore});
         space.apply(&manifest("KvCluster", "odd", &spec))?;

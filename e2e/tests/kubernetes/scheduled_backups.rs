@@ -13,7 +13,7 @@ pub(crate) const ARCHIVE: &str = "{apiVersion: v1, kind: PersistentVolumeClaim, 
 /// A store of one member whose volume is deleted with it. After the first backup, the next one is scheduled far in the
 /// future.
 fn store(change: impl FnOnce(&mut Value)) -> String {
-    let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "archive"}});
+    let archive = json!({"type": "PersistentVolumeClaim", "encryption": "None", "persistentVolumeClaim": {"claimName": "archive"}});
     let mut spec = json!({
         "replicas": 1, "timing": "Edge", "drainSeconds": 0, "storage": {"size": "256Mi", "whenDeleted": "Delete"},
         "backup": {"schedule": "0 0 29 2 *", "keep": {"last": 1}, "archive": archive},

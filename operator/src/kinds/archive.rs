@@ -27,6 +27,7 @@ pub(crate) fn config(archive: &ArchiveSpec, of: &Names) -> ArchiveConfig {
             region: s3.region.clone(),
             credentials_dir: (!s3.secret_ref.is_unset()).then(|| CREDENTIALS_DIR.into()),
             key_file,
+            ..ArchiveConfig::default()
         };
     }
     let volume = archive.persistent_volume_claim.as_ref();

@@ -13,7 +13,7 @@ fn alerts_fire_when_members_are_lost_one_by_one() -> anyhow::Result<()> {
     ClusterTest::shared("alerts").run(|space, operator| {
         // No server listens at this endpoint.
         let s3 = json!({"bucket": "none", "endpoint": "http://127.0.0.1:1", "secretRef": {"name": "bucket"}});
-        let backup = json!({"schedule": "0 0 1 1 *", "continuous": {}, "archive": {"type": "S3", "s3": s3}});
+        let backup = json!({"schedule": "0 0 1 1 *", "continuous": {}, "archive": {"type": "S3", "encryption": "None", "s3": s3}});
         keep(
             space,
             "bucket",

@@ -9,6 +9,7 @@
 //! heads/<timeline UUID>-<log index>            how far that log has reached (`continuous/heads.rs`)
 //! timelines/<timeline UUID>                    marks a timeline that has a log
 //! timelines/succession*.json                   the order of the timelines (`succession.rs`)
+//! keys/<8 hex digits>                          the former keys of the group that has this key (`keyring.rs`)
 //! meta/catalog.json                            which group wrote each backup (`catalog.rs`)
 //! meta/*.lock                                  the writer's lock (`lock.rs`)
 //! ```
@@ -21,12 +22,13 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
-use operator_api::config::{ArchiveConfig, ArchivedBackup};
+use operator_api::config::{ArchiveConfig, ArchivedBackup, GroupKeys};
 
 use super::chunks::{ChunkStream, counted, peek};
 use super::contents::ContentDigest;
 use super::continuous::timeline::RecoveryTarget;
 use super::encryption::{self, ArchiveKey, Fingerprint, OpenError};
+use super::keyring::Keyring;
 use super::lock::{Lock, LockTimers};
 use super::names::BackupName;
 use super::selection::Selection;
@@ -67,11 +69,18 @@ type Typed<T> = (T, String);
 
 impl BackupSelection {
     /// What these options select; `None` without `--archive`.
-    pub fn selection(&self) -> Option<Selection> {
+    pub fn selection(&self, keys: GroupKeys) -> Option<Selection> {
+        let mut from = self.config(false)?;
+        from.archive.group_keys = keys;
         Some(Selection {
             to: self.target(),
-            ..self.config(false)?.into()
+            ..from.into()
         })
+    }
+
+    /// The file of `--archive-key`.
+    pub fn key_file(&self) -> Option<&std::path::Path> {
+        self.place.access.archive_key.as_deref()
     }
 
     /// The moment of `--to`.
@@ -113,7 +122,8 @@ pub(super) struct ArchiveAccess {
     s3_credentials: Option<PathBuf>,
     /// A file with the archive's encryption key: at least 32 characters, such as the output of `openssl rand -hex 32`.
     ///
-    /// Further lines hold older keys, which are only used to decrypt.
+    /// Further lines hold older keys, which are only used to decrypt. By default, a group on machines derives the key from its
+    /// secret. To read such a backup elsewhere, name the secret's file here.
     #[arg(long, value_name = "FILE")]
     archive_key: Option<PathBuf>,
 }
@@ -134,6 +144,7 @@ impl ArchiveAccess {
             region: self.s3_region.clone(),
             credentials_dir: self.s3_credentials.clone(),
             key_file: self.archive_key.clone(),
+            group_keys: GroupKeys::default(),
         }
     }
 }
@@ -142,8 +153,8 @@ impl ArchiveAccess {
 #[derive(Debug)]
 pub struct Archive {
     pub(super) storage: Arc<Storage>,
-    /// The first key encrypts, and all keys decrypt. Empty if the archive is not encrypted.
-    keys: Vec<ArchiveKey>,
+    /// Empty if the archive is not encrypted.
+    pub(super) keyring: Keyring,
     /// See [`crate::archive_id`].
     pub(super) id: String,
 }
@@ -152,20 +163,20 @@ pub struct Archive {
 pub(super) type KeyId = Option<Fingerprint>;
 
 impl Archive {
-    /// Reads the keys and checks the configuration. Sends no request, and creates no directory.
-    pub fn open(config: &ArchiveConfig) -> anyhow::Result<Self> {
-        let keys = config.key_file.as_deref().map(ArchiveKey::read_all).transpose()?;
+    /// Reads the keys and checks the configuration. Creates no directory.
+    pub async fn open(config: &ArchiveConfig) -> anyhow::Result<Self> {
+        let storage = Arc::new(Storage::open(config)?);
         Ok(Self {
-            storage: Arc::new(Storage::open(config)?),
-            keys: keys.unwrap_or_default(),
+            keyring: Keyring::open(&storage, config.key_file.as_deref(), &config.group_keys).await?,
+            storage,
             id: crate::archive_id(config),
         })
     }
 
     /// Like [`Self::open`], but fails for a missing directory, which would look like an empty archive.
-    pub(super) fn open_existing(config: &ArchiveConfig) -> anyhow::Result<Self> {
+    pub(super) async fn open_existing(config: &ArchiveConfig) -> anyhow::Result<Self> {
         crate::expect_directory(&config.place)?;
-        Self::open(config)
+        Self::open(config).await
     }
 
     pub(super) fn place(&self) -> &str {
@@ -174,17 +185,18 @@ impl Archive {
 
     /// The key that encrypts new files.
     pub(super) fn key(&self) -> KeyId {
-        self.keys.first().map(ArchiveKey::fingerprint)
+        self.keyring.all.first().map(ArchiveKey::fingerprint)
     }
 
-    /// Whether a restore takes a backup with this key. An archive with a key refuses unencrypted ones.
+    /// Whether a restore takes a backup with this key. An archive with a key file refuses unencrypted ones. A
+    /// group's own key does not, because earlier releases encrypted nothing by default.
     pub(super) const fn accepts(&self, key: KeyId) -> bool {
-        key.is_some() || self.keys.is_empty()
+        key.is_some() || !self.keyring.is_named
     }
 
-    /// The fingerprints of all keys in the key file.
+    /// The fingerprints of all known keys.
     pub(super) fn keys(&self) -> impl Iterator<Item = Fingerprint> {
-        self.keys.iter().map(ArchiveKey::fingerprint)
+        self.keyring.all.iter().map(ArchiveKey::fingerprint)
     }
 
     /// Runs `write` while no other process writes to the archive.
@@ -211,7 +223,7 @@ impl Archive {
         Ok(names.collect())
     }
 
-    /// Opens a backup for a restore. If the archive has a key, the backup must be encrypted: otherwise write access to
+    /// Opens a backup for a restore. If the archive has a key file, the backup must be encrypted: otherwise write access to
     /// the archive would be enough to plant a backup.
     pub(super) async fn backup(&self, name: &BackupName) -> anyhow::Result<(KeyId, ChunkStream)> {
         let (key, chunks) = self.inspect(name).await?;
@@ -238,7 +250,7 @@ impl Archive {
             if !head.starts_with(encryption::MAGIC) {
                 return Ok::<_, OpenError>((None, chunks));
             }
-            let (key, chunks) = encryption::open(&self.keys, file, chunks).await?;
+            let (key, chunks) = encryption::open(&self.keyring.all, file, chunks).await?;
             Ok((Some(key), chunks))
         };
         opened.await.with_context(|| self.storage.reading(file))
@@ -268,7 +280,7 @@ impl Archive {
         if key.is_none() {
             return Ok(chunks);
         }
-        let opened = encryption::open(&self.keys, &hash.to_string(), chunks).await;
+        let opened = encryption::open(&self.keyring.all, &hash.to_string(), chunks).await;
         Ok(opened.with_context(|| self.storage.reading(&file))?.1)
     }
 
@@ -290,7 +302,7 @@ impl Archive {
     }
 
     pub(super) fn sealed(&self, file: &str, chunks: ChunkStream) -> ChunkStream {
-        match self.keys.first() {
+        match self.keyring.all.first() {
             Some(key) => encryption::seal(key, file, chunks),
             None => chunks,
         }

@@ -65,6 +65,11 @@ impl BootstrapArgs {
             .then(|| parts.map(Option::unwrap_or_default).join(" "))
     }
 
+    /// The file of `--archive-key`, which also decrypts the file of `--restore`.
+    pub fn key_file(&self) -> Option<PathBuf> {
+        self.archived.key_file().map(PathBuf::from)
+    }
+
     /// Whether the options rule out that the group begins empty.
     pub fn expects_backup(&self, config: &MemberConfig) -> bool {
         config.restore_from.is_some()

@@ -87,6 +87,7 @@ impl CreateArgs {
         let write = async |lock: &Lock| {
             catalog.refresh(archive).await?;
             admit(&catalog)?;
+            archive.keyring.record(&archive.storage).await?;
             let is_base = self.recoverable_days.is_some();
             let timeline = members
                 .timeline

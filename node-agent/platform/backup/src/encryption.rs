@@ -46,7 +46,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// An encryption key of an archive.
 #[derive(Clone)]
-pub(super) struct ArchiveKey(Vec<u8>);
+pub(super) struct ArchiveKey(pub(super) String);
 
 /// Identifies a key without revealing it. Written as 8 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -60,11 +60,11 @@ pub(super) enum OpenError {
     Read(io::Error),
     #[error("the file is not encrypted")]
     NotEncrypted,
-    #[error("the file cannot be read because it is encrypted: provide the archive's key file")]
+    #[error("the file cannot be read because it is encrypted: pass the group's secret or the archive's key file with --archive-key")]
     NoKey,
     #[error("the file is truncated")]
     CutOff,
-    #[error("decryption failed: the key is wrong, or the file was modified")]
+    #[error("decryption failed: the key is wrong, or the file was modified. --archive-key takes another group's secret or key file")]
     OtherKey,
     #[error("the file was encrypted under another name: rename it back to its original name")]
     Renamed,
@@ -129,14 +129,14 @@ impl ArchiveKey {
     }
 
     pub(super) fn fingerprint(&self) -> Fingerprint {
-        let sum = digest(&SHA256, &[b"quorate archive key".as_slice(), &self.0].concat());
+        let sum = digest(&SHA256, &[b"quorate archive key".as_slice(), self.0.as_bytes()].concat());
         Fingerprint(std::array::from_fn(|at| sum.as_ref()[at]))
     }
 
     /// Builds a salt that binds the file name `name`.
     fn salt(&self, random: &[u8], name: &str) -> Vec<u8> {
         let signed = [b"quorate archive name".as_slice(), random, name.as_bytes()].concat();
-        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), &signed);
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_bytes()), &signed);
         let mut salt = [NAMED.as_slice(), random, tag.as_ref()].concat();
         salt.truncate(SALT_BYTES);
         salt
@@ -144,7 +144,7 @@ impl ArchiveKey {
 
     /// Derives the key of one file from its salt.
     fn of_file(&self, salt: &[u8]) -> LessSafeKey {
-        let secret = Salt::new(HKDF_SHA256, salt).extract(&self.0);
+        let secret = Salt::new(HKDF_SHA256, salt).extract(self.0.as_bytes());
         let info = [b"quorate archive file".as_slice()];
         let key = secret.expand(&info, &AES_256_GCM);
         LessSafeKey::new(UnboundKey::from(

@@ -56,7 +56,7 @@ impl Selection {
 
 async fn run(selection: &Selection, file: &Path, purpose: Purpose) -> anyhow::Result<Option<String>> {
     let selection = &source_of(selection).await?;
-    let archive = &Archive::open(&selection.from.archive)?;
+    let archive = &Archive::open(&selection.from.archive).await?;
     let history = &Catalog::read(archive).await?.history();
     if let Some(own) = &selection.own_archive {
         expect_no_successor(history, own).await?;
@@ -105,7 +105,7 @@ async fn source_of(selection: &Selection) -> anyhow::Result<Selection> {
     };
     own.from.archive.place.clone_from(place);
     let history =
-        async |of: &Selection| anyhow::Ok(Catalog::read(&Archive::open(&of.from.archive)?).await?.history());
+        async |of: &Selection| anyhow::Ok(Catalog::read(&Archive::open(&of.from.archive).await?).await?.history());
     let (backups, sources) = (history(&own).await?, history(selection).await?);
     let is_foreign =
         |group| !sources.entries().is_empty() && sources.entries().iter().all(|entry| !entry.is_of(group));
@@ -128,7 +128,7 @@ async fn source_of(selection: &Selection) -> anyhow::Result<Selection> {
 /// Fails if a group that descends from the `source` has continued in the archive `own`. That archive may be what the
 /// disaster has destroyed, so one that cannot be read stops nothing.
 async fn expect_no_successor(source: &History, own: &ArchiveConfig) -> anyhow::Result<()> {
-    let read = async { anyhow::Ok(Catalog::read(&Archive::open(own)?).await?.history()) };
+    let read = async { anyhow::Ok(Catalog::read(&Archive::open(own).await?).await?.history()) };
     let Ok(Ok(continued)) = tokio::time::timeout(OWN_ARCHIVE_TIMEOUT, read).await else {
         note(format_args!(
             "warning: {}, the archive of continuousBackup, cannot be read, and may have later data",

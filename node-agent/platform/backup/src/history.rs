@@ -332,7 +332,7 @@ impl History {
 fn other_key(place: &str, newest: &BackupName) -> anyhow::Error {
     anyhow::anyhow!(
         "the archive {place} holds backups of another group, or of this one with another key (the newest is {newest}): add \
-         that key as a line of the key file, use another archive, or add --adopt-archive (adoptArchive)"
+         that key or group's secret as a line of the key file, use another archive, or add --adopt-archive (adoptArchive)"
     )
 }
 

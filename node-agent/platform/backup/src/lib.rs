@@ -27,6 +27,7 @@ mod disk;
 mod encryption;
 mod fetch;
 mod history;
+mod keyring;
 mod legacy;
 mod listing;
 mod lock;
@@ -46,7 +47,7 @@ use std::path::Path;
 use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
 use operator_api::admin::BackupDone;
-use operator_api::config::{ArchiveConfig, ServiceKind};
+use operator_api::config::{ArchiveConfig, GroupKeys, ServiceKind};
 use replication::BackupHeader;
 use uuid::Uuid;
 
@@ -61,29 +62,50 @@ pub use create::CreateArgs;
 pub use decoder::{Decoder, Import, ImportedUsers, replay_of, service_of};
 pub use disk::expect_directory;
 pub use fetch::{Purpose, discard};
+pub use keyring::KEEP_THE_SECRET;
 use lock::Lock;
 use members::SourceMembers;
 pub use members::{ContentSource, LocalMember, OpenedContent};
 pub use part::{NameFilter, Part};
-pub use restore::{CREDENTIALS_OF_FILE, convert_etcd_snapshot, load, read, verify_contents_beside};
+pub use restore::{CREDENTIALS_OF_FILE, convert_etcd_snapshot, decrypt, is_encrypted, load, read, read_encrypted, verify_contents_beside};
 pub use selection::{Exceptions, Selection};
 
-/// Writes a backup of the group to `file`. Returns its header, and its size in bytes.
+/// Writes a backup of the group to `file`, encrypted with the first of `keys` if there is one. Returns its header, and its size in bytes.
 ///
 /// Call [`check_file_target`] first. If the group has a leader, the backup includes every write that was acknowledged
 /// before the call.
-pub async fn save_to_file(group: &Leader, file: &Path) -> anyhow::Result<(BackupHeader, u64)> {
+pub async fn save_to_file(group: &Leader, file: &Path, keys: &GroupKeys) -> anyhow::Result<(BackupHeader, u64)> {
     let members = SourceMembers::of(group).await?;
     // --admin may point to a group of another service.
     expect_no_files(members.service)?;
     disk::remove_partials_of(file);
     let written = members.state(async |chunks, verified| {
+        let chunks = match keys.0.first() {
+            Some(key) => encryption::seal(&encryption::ArchiveKey(key.clone()), restore::ANY_NAME, chunks),
+            None => chunks,
+        };
         disk::write_file(file, chunks)
             .await
             .with_context(|| format!("writing {}", file.display()))?;
         verified.get()
     });
     written.await
+}
+
+/// Asks a group for the keys of its backups.
+pub async fn keys_of(group: &Leader) -> anyhow::Result<GroupKeys> {
+    let clients = group.clients();
+    ensure!(!clients.is_empty(), "the group has no members");
+    let asked = clients.iter().map(|client| {
+        Box::pin(async {
+            match client.backup_keys().await {
+                // A member of log format 15 has no such route, and could restore no backup with these keys.
+                Err(admin_client::ClientError::Refused { status, .. }) if status == 404 => Ok(GroupKeys::default()),
+                keys => keys,
+            }
+        })
+    });
+    Ok(futures::future::select_ok(asked).await.context("asking the group for the key of its backups")?.0)
 }
 
 /// Checks, without a request, that a backup of a `service` group can be written to `file`.
@@ -117,7 +139,7 @@ pub async fn print_list(archive: &Archive, json: bool) -> anyhow::Result<()> {
 
 /// The last log index of `group` in the archive, in a full backup or in its newest timeline; 0 if it has none.
 pub async fn last_archived_index(config: &ArchiveConfig, group: Uuid) -> anyhow::Result<u64> {
-    let archive = Archive::open_existing(config)?;
+    let archive = Archive::open_existing(config).await?;
     let history = Catalog::read(&archive).await?.history();
     archive
         .end_of(&history, history.succession.timeline_of(group, None))

@@ -43,8 +43,8 @@ pub struct Part {
 
 impl Part {
     /// Replays the archive up to the selected moment, or reads the selected backup. `dir` holds temporary files.
-    pub async fn read(selection: &BackupSelection, names: NameFilter, dir: &Path) -> anyhow::Result<Self> {
-        let selection = selection.selection().context("name an --archive")?;
+    pub async fn read(selection: &BackupSelection, keys: operator_api::config::GroupKeys, names: NameFilter, dir: &Path) -> anyhow::Result<Self> {
+        let selection = selection.selection(keys).context("name an --archive")?;
         ensure!(
             names.prefix.is_some(),
             "name a --prefix; an empty one selects everything"
@@ -53,7 +53,7 @@ impl Part {
             selection.to.is_some() || selection.target().is_none(),
             "name the moment with --to, or a full backup with --backup or --before"
         );
-        let archive = Archive::open_existing(&selection.from.archive)?;
+        let archive = Archive::open_existing(&selection.from.archive).await?;
         let recovery = Recovery {
             archive: &archive,
             history: &Catalog::read(&archive).await?.history(),

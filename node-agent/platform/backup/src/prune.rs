@@ -117,7 +117,7 @@ mod tests {
             place: dir.path().display().to_string(),
             ..ArchiveConfig::default()
         };
-        let archive = Archive::open(&config).unwrap();
+        let archive = Archive::open(&config).await.unwrap();
         let names =
             ["20261220T000000.000Z", "20261221T000000.000Z"].map(|name| name.parse::<BackupName>().unwrap());
         for name in &names {

@@ -2,16 +2,19 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
+use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use anyhow::Context;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
+use operator_api::config::GroupKeys;
 use replication::{Backup, BackupError, ReadBackup, TakenBackup};
 
 use super::archive::CONTENT;
 use super::contents::{contents, verify_file};
 use super::decoder::{ImportedUsers, importer, service_of};
-use super::note;
+use super::{encryption, keyring, note};
 
 /// What the administrator is told when a group is restored from a single file.
 pub const CREDENTIALS_OF_FILE: &str = "a single backup file knows no later credentials: tokens, users and passwords that were revoked since are valid again";
@@ -27,6 +30,59 @@ pub fn read(file: &Path, now_ms: u64) -> Result<Backup, BackupError> {
     read_with(file, now_ms, ImportedUsers::Keep)
 }
 
+/// The name that a single file is encrypted under, so that it can be renamed.
+pub(super) const ANY_NAME: &str = "";
+const READ_BYTES: u64 = 1 << 20;
+
+/// Whether `file` can be read, and is encrypted.
+pub fn is_encrypted(file: &Path) -> bool {
+    let mut mark = [0; encryption::MAGIC.len()];
+    File::open(file).and_then(|mut file| file.read_exact(&mut mark)).is_ok() && mark == *encryption::MAGIC
+}
+
+/// Decrypts a single backup file into `out`, with one of a group's `keys` or of the secrets in `key_file`. Blocks.
+pub fn decrypt(file: &Path, key_file: Option<&Path>, keys: &GroupKeys, mut out: &File) -> anyhow::Result<()> {
+    let keys = keyring::candidates(key_file, keys)?.concat();
+    let opened = File::open(file)?;
+    let chunks = std::iter::from_fn(move || {
+        let mut chunk = Vec::new();
+        let read = (&opened).take(READ_BYTES).read_to_end(&mut chunk);
+        read.map(|count| (count > 0).then(|| chunk.into())).transpose()
+    });
+    let copied = async {
+        let (_, mut chunks) = match encryption::open(&keys, ANY_NAME, stream::iter(chunks).boxed()).await {
+            Err(encryption::OpenError::Renamed) => anyhow::bail!("it is a part of an archive: name its folder with --archive"),
+            opened => opened?,
+        };
+        while let Some(chunk) = chunks.try_next().await? {
+            out.write_all(&chunk)?;
+        }
+        Ok(())
+    };
+    copied.now_or_never().expect("the chunks come from blocking reads")
+}
+
+/// Like [`read`], for a file that may be encrypted; see [`decrypt`]. The decrypted copy is a file without a name in `scratch`.
+pub fn read_encrypted(
+    file: &Path,
+    now_ms: u64,
+    (key_file, keys): (Option<&Path>, &GroupKeys),
+    scratch: &Path,
+) -> Result<Backup, BackupError> {
+    if !is_encrypted(file) {
+        return read(file, now_ms);
+    }
+    let decrypted = || {
+        let copy = tempfile::tempfile_in(scratch)?;
+        decrypt(file, key_file, keys, &copy).map(|()| copy)
+    };
+    let copy = decrypted().map_err(|error| BackupError::Unreadable {
+        file: file.display().to_string(),
+        reason: format!("{error:#}"),
+    })?;
+    Backup::read(Path::new(&format!("/proc/self/fd/{}", copy.as_raw_fd())))
+}
+
 fn read_dropping_users(file: &Path, now_ms: u64) -> Result<Backup, BackupError> {
     read_with(file, now_ms, ImportedUsers::Drop)
 }
@@ -40,9 +96,8 @@ fn read_with(file: &Path, now_ms: u64, users: ImportedUsers) -> Result<Backup, B
     File::open(file)
         .and_then(|file| file.take(Backup::MARK.len() as u64).read_to_end(&mut mark))
         .map_err(|error| unreadable(error.to_string()))?;
-    if mark == super::encryption::MAGIC {
-        let advice =
-            "it is encrypted: restore from its folder as an archive, and provide the archive's key file";
+    if mark == encryption::MAGIC {
+        let advice = "it is encrypted: give it to `quorate-agent restore` or `run --restore`, or name its folder with --archive";
         return Err(unreadable(advice.to_owned()));
     }
     match mark == Backup::MARK {

@@ -49,6 +49,13 @@ impl From<ArchivedBackup> for Selection {
 }
 
 impl Selection {
+    /// Lets the restore read what the group with these keys has encrypted.
+    pub fn set_group_keys(&mut self, keys: &operator_api::config::GroupKeys) {
+        for archive in self.own_archive.iter_mut().chain([&mut self.from.archive]) {
+            archive.group_keys.clone_from(keys);
+        }
+    }
+
     pub(super) fn name(&self) -> Option<&str> {
         self.from.name.as_deref()
     }

@@ -8,6 +8,7 @@ use anyhow::Context;
 use backup::{Archive, ArchiveArgs, CreateArgs};
 use operator_api::ServiceKind;
 use operator_api::admin::RecordBackup;
+use operator_api::config::GroupKeys;
 
 use crate::output;
 use crate::target::Target;
@@ -21,10 +22,14 @@ pub struct Args {
     #[arg(
         value_name = "FILE",
         required_unless_present_any = ["archive", "max_age"],
-        // clap drops `requires = "archive"` beside a file, which would then be written without encryption.
+        // clap drops `requires = "archive"` beside a file, which would then be written without that key.
         conflicts_with_all = ["archive", "archive_key", "list", "remove"]
     )]
     file: Option<PathBuf>,
+    /// Write FILE in plain text, for example to restore it on Kubernetes. By default, a group on machines encrypts it with a key
+    /// from its secret.
+    #[arg(long, requires = "file", conflicts_with = "archive")]
+    no_encryption: bool,
     #[command(flatten)]
     archive: ArchiveArgs,
     #[command(flatten)]
@@ -79,6 +84,18 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     if args.max_age.is_some() { recorded } else { Ok(()) }
 }
 
+/// The keys with which a command tries to read backups: those of `target`, if it has such a group, and of this machine's groups.
+pub async fn reading_keys(target: Option<(&Target, ServiceKind)>) -> GroupKeys {
+    let mut keys = GroupKeys(member::group::backup_keys());
+    if let Some((target, service)) = target {
+        keys.0.extend(target.own_token(service).map(|token| keys::backup_key_of(&token)));
+        if let Some(Ok(leader)) = target.admin().map(|_| target.leader(service)) {
+            keys.0.extend(backup::keys_of(&leader).await.unwrap_or_default().0);
+        }
+    }
+    keys
+}
+
 /// A private directory for what is downloaded from an archive.
 pub fn scratch() -> anyhow::Result<tempfile::TempDir> {
     tempfile::tempdir()
@@ -99,13 +116,17 @@ async fn record(args: &Args, is_complete: bool) -> anyhow::Result<()> {
 }
 
 async fn execute(args: &Args) -> anyhow::Result<()> {
-    if let Some(config) = args.archive.config() {
+    if let Some(mut config) = args.archive.config() {
         if args.list
             && let Err(why) = backup::expect_directory(&config.place)
         {
             writeln!(output::stderr(), "quorate-agent: warning: {why}")?;
         }
-        return in_archive(args, &Archive::open(&config)?).await;
+        config.group_keys = match args.list || args.remove.is_some() {
+            true => reading_keys(args.service().await.ok().map(|service| (&args.target, service))).await,
+            false => backup::keys_of(&args.target.leader(args.service().await?)?).await?,
+        };
+        return in_archive(args, &Archive::open(&config).await?).await;
     }
     let file = args.file.as_ref().context("name a file, or an --archive")?;
     // Scripts may name any file.
@@ -116,7 +137,15 @@ async fn execute(args: &Args) -> anyhow::Result<()> {
     );
     let service = args.service().await?;
     backup::check_file_target(service, file)?;
-    let (header, size) = backup::save_to_file(&args.target.leader(service)?, file).await?;
+    let leader = args.target.leader(service)?;
+    let keys = match args.no_encryption {
+        true => GroupKeys::default(),
+        false => backup::keys_of(&leader).await?,
+    };
+    let (header, size) = backup::save_to_file(&leader, file, &keys).await?;
+    if !keys.0.is_empty() {
+        writeln!(output::stderr(), "quorate-agent: {}", backup::KEEP_THE_SECRET)?;
+    }
     writeln!(output::stdout(), "{}, {size} bytes", backup::describe(&header))?;
     writeln!(
         output::stderr(),

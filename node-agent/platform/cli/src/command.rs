@@ -49,7 +49,8 @@ impl Invocation for Command {
             Self::Members(args) => Job::of(crate::members::run(args)),
             Self::Backup(args) => Job::of(progress::shown(crate::backup::run(args))),
             Self::Changes(args) => Job::of(async move {
-                args.print(crate::backup::scratch()?.path(), &mut std::io::stdout())
+                let keys = crate::backup::reading_keys(None).await;
+ args.print(keys, crate::backup::scratch()?.path(), &mut std::io::stdout())
                     .await
             }),
             Self::AcceptSecret(args) => Job::of(crate::accept_secret::run(args)),

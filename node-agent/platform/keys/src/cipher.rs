@@ -47,6 +47,16 @@ pub(super) fn key_of(token: &str) -> Key {
     derive(token.as_bytes(), "encryption")
 }
 
+/// The key of the backups that a group takes while `master` is the key of its admin token.
+pub(super) fn backup_key(master: &Key) -> String {
+    hex::encode(derive(master, "archive"))
+}
+
+/// The key of the backups that a group with this admin token takes.
+pub fn backup_key_of(token: &str) -> String {
+    backup_key(&key_of(token))
+}
+
 /// A digest of `value` that members can compare, and that reveals nothing without the `secret`.
 pub(super) fn digest(secret: &[u8], value: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &derive(secret, "digests"));

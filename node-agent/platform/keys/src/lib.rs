@@ -25,6 +25,7 @@ pub mod secret;
 
 use std::sync::Arc;
 
+use operator_api::config::GroupKeys;
 use parking_lot::{Mutex, MutexGuard};
 use replication::{ConfigHistory, KeyChange, Node};
 use tokio::sync::watch;
@@ -32,7 +33,7 @@ use tokio::sync::watch;
 pub use agreement::{KeyReport, PeerKeys};
 pub use authority::Authority;
 use cipher::Key;
-pub use cipher::{Unreadable, has_config, label_of, with_label};
+pub use cipher::{Unreadable, backup_key_of, has_config, label_of, with_label};
 pub use credentials::CredentialFiles;
 use credentials::{Credentials, InFiles};
 pub use keyring::DataKeys;
@@ -139,6 +140,14 @@ impl Keys {
     /// The keys of the configuration; `None` if the member has no admin token.
     pub fn of_config(&self) -> Option<DataKeys> {
         self.known().config.clone()
+    }
+
+    /// The keys of the group's backups: that of the admin token in force, and then the candidates for former ones.
+    pub fn of_backups(&self) -> GroupKeys {
+        let known = self.known();
+        let former = known.config.iter().flat_map(|keys| keys.all.iter().copied());
+        let masters = known.active.config_key().into_iter().chain(former);
+        GroupKeys(masters.map(|master| cipher::backup_key(&master)).collect())
     }
 
     /// The keys of a hub's passwords; `None` if the member has no password key.

@@ -22,7 +22,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use super::cipher::{self, Unreadable};
 
 /// The files, beside the admin token's and the password key's, with those from before the last rotation. They only decrypt.
-pub(super) const FORMER_TOKEN_FILE: &str = "former-token";
+pub const FORMER_TOKEN_FILE: &str = "former-token";
 pub(super) const FORMER_PASSWORD_KEY_FILE: &str = "former-password-key";
 
 /// Everything that is derived from one secret. The keys are in hexadecimal.
@@ -157,6 +157,11 @@ impl Secret {
         cipher::open(&[cipher::key_of(&self.token())], version)
     }
 
+    /// The key of the backups that a group with this secret takes.
+    pub fn backup_key(&self) -> String {
+        cipher::backup_key_of(&self.token())
+    }
+
     /// Reads the secret: the text of the file, without white space around it.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let text =
@@ -169,10 +174,15 @@ impl Secret {
             path.display(),
             secret.len()
         );
-        Ok(Self {
-            key: Salt::new(HKDF_SHA256, SALT).extract(secret),
-            file: path.to_owned(),
-        })
+        Ok(Self::of(secret, path))
+    }
+
+    /// The secret with this text, which comes from `file`.
+    pub fn of(text: &[u8], file: &Path) -> Self {
+        Self {
+            key: Salt::new(HKDF_SHA256, SALT).extract(text),
+            file: file.to_owned(),
+        }
     }
 
     /// Derives the key for one purpose. Knowing one key reveals nothing about the others.

@@ -103,6 +103,7 @@ impl Args {
             keys: Keys::open(files, part == Part::Witness)?,
             part,
             check: service::check,
+            restore_key_file: self.at_bootstrap.key_file(),
             inherits_sockets: sockets.len() > 0,
             keeps_open: crate::config::closing::keeps_open(own, part)
                 .context("marking the data directory")?,

@@ -165,7 +165,10 @@ async fn execute(args: Args) -> anyhow::Result<ExitCode> {
             let subscription = client.subscribe(address).await?;
             return streams::messages(subscription, *count, args.json).await;
         }
-        Command::Restore(copy) => return restore::run(&client, copy).await.map(|()| ExitCode::SUCCESS),
+        Command::Restore(copy) => {
+            let keys = cli::backup::reading_keys(Some((&args.target, operator_api::ServiceKind::Kv))).await;
+            return restore::run(&client, keys, copy).await.map(|()| ExitCode::SUCCESS);
+        }
         Command::User { command } => return users::run(&store, command).await.map(|()| ExitCode::SUCCESS),
         Command::Hold(command) => return hold(&client, command, &args).await,
         Command::Outbox => {

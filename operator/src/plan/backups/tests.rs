@@ -13,7 +13,7 @@ fn at(time: i64) -> Time {
 
 /// A group of generation 1 with this schedule.
 fn group(schedule: Option<&str>) -> Validated {
-    let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "c"}});
+    let archive = json!({"type": "PersistentVolumeClaim", "encryption": "None", "persistentVolumeClaim": {"claimName": "c"}});
     let resource: KvCluster = serde_json::from_value(json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster",
         "metadata": {"name": "settings", "generation": 1},

@@ -47,12 +47,14 @@ fn time(text: &str) -> Result<u64, String> {
 
 impl ChangesArgs {
     /// Writes the list, oldest first. `dir` holds temporary files. Fails at the end if a segment was unreadable.
-    pub async fn print(&self, dir: &Path, out: &mut dyn Write) -> anyhow::Result<()> {
+    pub async fn print(&self, keys: operator_api::config::GroupKeys, dir: &Path, out: &mut dyn Write) -> anyhow::Result<()> {
         ensure!(
             self.until.is_none() || self.since <= self.until,
             "--since is later than --until"
         );
-        let archive = &Archive::open_existing(&self.archive.config().context("name an --archive")?)?;
+        let mut config = self.archive.config().context("name an --archive")?;
+        config.group_keys = keys;
+        let archive = &Archive::open_existing(&config).await?;
         let (history, scratch) = (&Catalog::read(archive).await?.history(), &dir.join("backup"));
         let (recovery, mut is_whole) = (
             Recovery {

@@ -153,7 +153,7 @@ impl Archive {
         timeline: Uuid,
         name: SegmentName,
     ) -> anyhow::Result<(Segment, impl AsyncRead + Unpin + use<>)> {
-        self.open_segment(timeline, name, self.key().is_some()).await
+        self.open_segment(timeline, name, !self.accepts(None)).await
     }
 
     /// The end of the log in a segment. The segment may be older than the archive's key: the result only gets compared.

@@ -81,7 +81,7 @@ impl Site {
             ..ArchiveConfig::default()
         };
         Self {
-            archive: Archive::open(&config).unwrap(),
+            archive: futures::FutureExt::now_or_never(Archive::open(&config)).unwrap().unwrap(),
             dir,
             group: Uuid::from_u128(7),
             log: log.collect(),

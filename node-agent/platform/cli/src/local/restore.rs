@@ -45,15 +45,18 @@ const VERIFY_HEADING: &str = "Verify instead of restoring";
 
 /// Runs the command. Without `--check` or `--trial`, the restored group runs until Ctrl-C.
 pub async fn run(args: RestoreArgs) -> anyhow::Result<()> {
-    run_with(args, &|_| Ok(())).await
+    run_with(args, None, &|_| Ok(())).await
 }
 
 /// A further test of a backup, for `--check` and `--trial`.
 pub type Verify<'a> = &'a (dyn Fn(&Backup) -> anyhow::Result<()> + Sync);
 
-/// Like [`run`], with a further test.
-pub async fn run_with(args: RestoreArgs, verify: Verify<'_>) -> anyhow::Result<()> {
-    if let (Some(file), false) = (args.file.clone(), args.drop_users) {
+/// Like [`run`], with a further key for an encrypted backup, and a further test.
+pub async fn run_with(args: RestoreArgs, key: Option<String>, verify: Verify<'_>) -> anyhow::Result<()> {
+    let mut keys = crate::backup::reading_keys(None).await;
+    keys.0.extend(key);
+    let is_encrypted = args.file.as_deref().is_some_and(backup::is_encrypted);
+    if let (Some(file), false) = (args.file.clone(), args.drop_users || is_encrypted) {
         let backup = backup::load(&file)?;
         backup::verify_contents_beside(&backup, &file).await?;
         writeln!(output::stderr(), "quorate-agent: {}", backup::CREDENTIALS_OF_FILE)?;
@@ -66,8 +69,13 @@ pub async fn run_with(args: RestoreArgs, verify: Verify<'_>) -> anyhow::Result<(
     let file = directory.path().join("backup");
     let outcome = async {
         match &args.file {
+            Some(sealed) if is_encrypted => {
+                backup::decrypt(sealed, args.archived.key_file(), &keys, &std::fs::File::create(&file)?)
+                    .with_context(|| format!("{} cannot be restored", sealed.display()))?;
+                writeln!(output::stderr(), "quorate-agent: {}", backup::CREDENTIALS_OF_FILE)?;
+            }
             Some(snapshot) => backup::convert_etcd_snapshot(snapshot, &file)?,
-            None => crate::progress::shown(fetch(&args, &file)).await?,
+            None => crate::progress::shown(fetch(&args, keys, &file)).await?,
         }
         restore_from(args, backup::load(&file)?, file, verify).await
     };
@@ -75,10 +83,10 @@ pub async fn run_with(args: RestoreArgs, verify: Verify<'_>) -> anyhow::Result<(
     directory.remove().and(outcome)
 }
 
-async fn fetch(args: &RestoreArgs, file: &Path) -> anyhow::Result<()> {
+async fn fetch(args: &RestoreArgs, keys: operator_api::config::GroupKeys, file: &Path) -> anyhow::Result<()> {
     let mut selection = args
         .archived
-        .selection()
+        .selection(keys)
         .context("name a file, or an --archive")?;
     selection.exceptions = args.exceptions.clone();
     backup::expect_directory(&selection.from.archive.place)?;

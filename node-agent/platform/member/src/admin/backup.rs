@@ -26,6 +26,7 @@ pub(super) fn register(handlers: &mut Handlers) {
     handlers.add_raw(endpoints::UPLOAD_BACKUP, receive);
     handlers.add(endpoints::RECORD_BACKUP, record);
     handlers.add(endpoints::CONTINUOUS_BACKUP, continuous);
+    handlers.add(endpoints::BACKUP_KEYS, keys);
     handlers.add(endpoints::ORIGIN, origin);
     handlers.add(endpoints::RESTORED_ELSEWHERE, restored_elsewhere);
 }
@@ -33,6 +34,13 @@ pub(super) fn register(handlers: &mut Handlers) {
 async fn continuous(call: Call, (): ()) -> Outcome<Option<ContinuousStatus>> {
     let monitor = call.admin.monitor.as_ref();
     Ok(monitor.and_then(|monitor| monitor.backups().continuous().borrow().clone()))
+}
+
+/// Only a member that holds the group's data responds: any other may not know its format or its former secrets.
+async fn keys(Call { admin, .. }: Call, (): ()) -> Outcome<operator_api::config::GroupKeys> {
+    let live = admin.config.as_ref().filter(|_| admin.monitor.is_some() && admin.control.status().applied_index > 0);
+    let is_outside = || ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "this is no member of a group yet");
+    Ok(live.ok_or_else(is_outside)?.backup_keys())
 }
 
 async fn origin(call: Call, (): ()) -> Outcome<Option<GroupOrigin>> {

@@ -35,10 +35,11 @@ async fn holdings(Call { admin, .. }: Call, (): ()) -> Outcome<Holdings> {
 
 /// Counts the archive of continuous backup as a survivor: fails unless this member's log reaches as far.
 async fn compare_with_archive(Call { admin, .. }: Call, (): ()) -> Outcome<()> {
-    let options = admin
-        .config
-        .as_ref()
-        .and_then(|live| live.effective().config.continuous_backup.clone());
+    let options = admin.config.as_ref().and_then(|live| {
+        let mut options = live.effective().config.continuous_backup.clone()?;
+        options.archive.group_keys = live.keys().of_backups();
+        Some(options)
+    });
     let Some((options, group)) = options.zip(admin.control.status().group_id) else {
         return Ok(());
     };

@@ -29,7 +29,7 @@ const OPTIONS: [&str; 4] = [
     CLIENT_CA,
     CLIENT_CRL,
 ];
-const FORMAT: u32 = 16;
+pub(super) const FORMAT: u32 = 16;
 
 /// Whether this member keeps its store open while the group has no configuration. Call it before the node starts. Blocks.
 pub(crate) fn keeps_open(own: &MemberConfig, part: Part) -> io::Result<bool> {

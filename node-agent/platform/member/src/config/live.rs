@@ -20,7 +20,7 @@ use tracing::{info, warn};
 
 use super::check::ServiceCheck;
 use super::effective::{Effective, Part, Reading};
-use super::effects::{CLIENT_HOSTS, USERS};
+use super::effects::USERS;
 use super::merge::OwnFiles;
 use super::restore::{AddressHolder, export, restore};
 use super::startup::Hints;
@@ -56,6 +56,8 @@ pub struct Setup {
     pub check: ServiceCheck,
     /// Whether a group that is restored here keeps the configuration in its backup.
     pub restores_config: bool,
+    /// Further keys for a backup file that is restored here.
+    pub restore_key_file: Option<std::path::PathBuf>,
     /// Whether sockets of the parent process override the `listen` options.
     pub inherits_sockets: bool,
     /// Whether a store without a stated access is open while its group has no configuration.
@@ -209,6 +211,15 @@ impl LiveConfig {
     /// The member's keys.
     pub fn keys(&self) -> &Keys {
         &self.0.keys
+    }
+
+    /// The keys that encrypt the group's backups by default. A pod's resource names its key, a local group has no secret to
+    /// keep, and members of log format 15 could neither continue nor restore such an archive.
+    pub fn backup_keys(&self) -> operator_api::config::GroupKeys {
+        match self.own().deployment() == Deployment::Machine && self.node().group_format() >= super::closing::FORMAT {
+            true => self.keys().of_backups(),
+            false => operator_api::config::GroupKeys::default(),
+        }
     }
 
     /// The member's Raft node.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use backup::{Archiver, ContentSource, LocalMember, archive_id};
 use base::StateFile;
 use base::atomic::Fsync;
-use operator_api::config::{ContinuousBackup, Deployment, MemberConfig};
+use operator_api::config::{ContinuousBackup, Deployment, GroupKeys, MemberConfig};
 use operator_api::verdict::ContinuousStatus;
 use replication::{Role, Shutdown};
 use tokio::sync::watch;
@@ -30,6 +30,8 @@ struct Supervisor {
     files: Option<Arc<dyn ContentSource>>,
     status: watch::Sender<Option<ContinuousStatus>>,
     options: Option<ContinuousBackup>,
+    /// The group's keys when the archiver started.
+    keys: GroupKeys,
     /// At most one archiver, so that a stalled file server costs one thread.
     archiver: JoinSet<()>,
     stop_archiver: Shutdown,
@@ -76,6 +78,7 @@ impl ContinuousTask {
             files,
             status,
             options: None,
+            keys: GroupKeys::default(),
             archiver: JoinSet::new(),
             stop_archiver: Shutdown::new(),
             pending: VecDeque::new(),
@@ -114,7 +117,8 @@ impl Supervisor {
     fn follow(&mut self, wanted: Option<ContinuousBackup>) {
         let seen = self.live.node().status();
         let led = seen.group_id.filter(|_| seen.role == Role::Leader);
-        if led.is_none() || wanted != self.options {
+        let keys = self.live.backup_keys();
+        if led.is_none() || wanted != self.options || keys.0.first() != self.keys.0.first() {
             self.stop_archiver.request();
         }
         self.archiver.try_join_next();
@@ -124,6 +128,7 @@ impl Supervisor {
             if let Some((group, mut options)) = led.filter(|_| self.has_config()).zip(self.options.clone()) {
                 let own = self.live.own();
                 options.adopt_archive &= !is_restored_elsewhere || self.is_option_own(seen.node_id);
+                (options.archive.group_keys, self.keys) = (keys.clone(), keys);
                 let archiver = Archiver {
                     member: LocalMember {
                         node: self.live.node().clone(),

@@ -43,7 +43,10 @@ pub(super) fn prepare(
     };
     let origin = Origin::open(&config.data_dir, request);
     let source = args.selection(config)?.zip(config.file_to_restore());
-    let archived = source.map(|(selection, file)| Arc::new(Archived::new(selection, file, has_seeds)));
+    let archived = source.map(|(mut selection, file)| {
+        selection.set_group_keys(&setup.keys.of_backups());
+        Arc::new(Archived::new(selection, file, has_seeds))
+    });
     if let Some(archived) = &archived {
         node.fetch_backup_with(archived.clone());
     }

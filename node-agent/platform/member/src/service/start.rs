@@ -189,7 +189,7 @@ pub(crate) struct Replaced(String);
 /// Starts the Raft node, and determines the member's configuration from its log.
 pub async fn start_node<S: State>(setup: &Setup) -> anyhow::Result<(Node, Replica<S>, LiveConfig)> {
     let (config, timing) = (&setup.own, crate::config::timing(&setup.own));
-    let (node, replica) = Node::start::<S>(node_options(config, timing))
+    let (node, replica) = Node::start::<S>(node_options(setup, timing))
         .await
         .map_err(|error| anyhow!(error).context(format!("starting member {}", config.name)))?;
     // Check whether disaster recovery has replaced this group before the service runs. Otherwise two old members that
@@ -224,7 +224,12 @@ pub fn serve(
     })
 }
 
-fn node_options(config: &MemberConfig, timing: Timing) -> NodeOptions {
+fn node_options(setup: &Setup, timing: Timing) -> NodeOptions {
+    let (config, own) = (&setup.own, setup.clone());
+    let read = move |file: &Path, now_ms| {
+        let keys = (own.restore_key_file.as_deref(), &own.keys.of_backups());
+        backup::read_encrypted(file, now_ms, keys, &own.own.data_dir)
+    };
     NodeOptions {
         name: config.name.clone(),
         data_dir: config.data_dir.clone(),
@@ -249,7 +254,7 @@ fn node_options(config: &MemberConfig, timing: Timing) -> NodeOptions {
         restore: config.file_to_restore().map(|file| replication::RestoreFrom {
             file,
             service: config.service.kind().name().to_owned(),
-            read: backup::read,
+            read: Arc::new(read),
         }),
     }
 }

@@ -41,7 +41,7 @@ impl Session {
     }
 
     async fn check(&self) -> anyhow::Result<()> {
-        let archive = Rc::new(Archive::open(&self.of.options.archive)?);
+        let archive = Rc::new(Archive::open(&self.of.options.archive).await?);
         self.archive.replace(Some(archive.clone()));
         self.expect_directory()?;
         let mut history = self.read_bases(&archive).await?;

@@ -17,7 +17,7 @@ use crate::output;
 pub struct Args {
     #[command(flatten)]
     restore: super::RestoreArgs,
-    /// With --check or --trial: also decrypt the group's configuration in the backup with this secret, and print its options.
+    /// The secret of the backup's group, which decrypts the backup. With --check or --trial, it also prints the group's options.
     #[arg(long, value_name = "FILE", help_heading = super::VERIFY_HEADING)]
     secret_file: Option<PathBuf>,
 }
@@ -44,5 +44,5 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             })
         }
     };
-    super::run_with(args.restore, &verify).await
+    super::run_with(args.restore, secret.as_ref().map(Secret::backup_key), &verify).await
 }
