@@ -1,6 +1,8 @@
-# A key-value store whose backups go to a bucket every hour, and stay for a month. The Secret has the bucket's credentials:
+# A key-value store whose backups go to a bucket every hour, and stay for a month. The Secrets have the bucket's credentials,
+# and the key without which no backup can be restored. Keep a copy of the key outside the cluster.
 #
 #   kubectl create secret generic bucket --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
+#   kubectl create secret generic backup-key --from-literal=key=$(openssl rand -hex 32)
 apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata:
@@ -18,5 +20,6 @@ spec:
         bucket: backups
         endpoint: https://minio.example:9000
         secretRef: {name: bucket}
+      encryptionSecretRef: {name: backup-key}
   # After a disaster this same manifest restores the newest backup. On the first day there is none, and the store starts empty.
   restoreFrom: {type: Archive, optional: true}

@@ -138,7 +138,7 @@ settings! {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         [live]
         pub conflicts: Vec<KvConflicts>,
-        /// File with the clients' tokens and their permissions (docs/guides/kv-authentication.md). Reloaded
+        /// File with the clients' tokens and their permissions (docs/reference/kv-access.md). Reloaded
         /// within seconds of a change.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         [live]
