@@ -31,8 +31,8 @@ pub use crate::services::tftp::{TftpOptions, TftpSettings};
 pub use crate::services::{
     Description, Listeners, OtherSettings, Protocol, ServiceKind, ServiceSettings, Unknown,
 };
-pub use archive::{GroupKeys, 
-    ArchiveConfig, ArchivedBackup, ContinuousBackup, DEFAULT_KEEP_VARIABLE, OWN_ARCHIVE_VARIABLE,
+pub use archive::{
+    ArchiveConfig, ArchivedBackup, ContinuousBackup, DEFAULT_KEEP_VARIABLE, GroupKeys, OWN_ARCHIVE_VARIABLE,
     SCHEDULE_VARIABLE,
 };
 pub use declaration::Declaration;
@@ -358,7 +358,7 @@ pub enum LogFormat {
     Text,
 }
 
-const fn yes() -> bool {
+pub(crate) const fn yes() -> bool {
     true
 }
 

@@ -37,9 +37,9 @@ pub use crate::services::tftp::resource::{
 };
 pub(crate) use backup::archive_is_named;
 pub use backup::{
-    ArchiveEncryption, ArchiveSpec, ArchiveType, BackupKeep, BackupOf, BackupOptions, BackupState, BackupStatus, BackupTrial,
-    ContinuousSpec, GroupKind, QuorateBackup, QuorateBackupSpec, RecoverablePeriod, S3Archive, VolumeArchive,
-    WebIdentity,
+    ArchiveEncryption, ArchiveSpec, ArchiveType, BackupKeep, BackupOf, BackupOptions, BackupState,
+    BackupStatus, BackupTrial, ContinuousSpec, GroupKind, QuorateBackup, QuorateBackupSpec,
+    RecoverablePeriod, S3Archive, VolumeArchive, WebIdentity,
 };
 pub use boot::{
     BootDevice, BootDeviceSpec, BootDeviceStatus, BootDownload, BootFile, BootProfile, BootProfileSpec,

@@ -216,7 +216,10 @@ pub(crate) fn admit<K: Group>(resource: &K, settings: &Settings) -> Result<Valid
             && conditions.all(|condition| condition.reason != Invalid::REASON)
     });
     let group = validate(resource, settings)?;
-    match (!was_accepted).then(|| resource.flaw().or_else(|| unstated_encryption(resource))).flatten() {
+    match (!was_accepted)
+        .then(|| resource.flaw().or_else(|| unstated_encryption(resource)))
+        .flatten()
+    {
         Some(flaw) => Err(Invalid::Service(flaw)),
         None => Ok(group),
     }

@@ -324,6 +324,17 @@ impl<'a> Rack<'a> {
             Some(program) => program.clone(),
             None => vec![crate::program::agent()?.into()],
         };
+        if let Some(older) = &self.campaign.older_agent {
+            // The upgrade step of the changelog. The older agent would refuse the option.
+            self.machines.edit(number, |file| {
+                if let Some(http) = file["service"].get_mut("http").and_then(Value::as_object_mut) {
+                    http.remove("passwordsNeedTls");
+                    http.extend(
+                        (program[0] != *older).then(|| ("passwordsNeedTls".to_owned(), false.into())),
+                    );
+                }
+            })?;
+        }
         let line = [&RUN[..], &["--secret-file", "/var/lib/quorate/secret"], flags].concat();
         self.machines.start_program(number, &program, &line)?;
         let pid = self.machines.agent(number)?.pid();

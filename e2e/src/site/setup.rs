@@ -132,6 +132,9 @@ impl Setup {
             file["service"]["access"] = "open".into();
         }
         extend(&mut file["service"], self.options.clone());
+        if let Some(http) = file["service"].get_mut("http").and_then(Value::as_object_mut) {
+            http.entry("passwordsNeedTls").or_insert(false.into());
+        }
         extend(&mut file, self.fields.clone());
         file
     }

@@ -308,9 +308,9 @@ fn check_profiles() -> anyhow::Result<()> {
         .lines()
         .find_map(|line| line.strip_prefix("kernel ")?.split(' ').nth(2));
     ensure!(boot_file(&format!("profiles/linux/{}", kernel.context("no kernel")?))? == "kernel");
-    let private = |options: &[&str]| curl_url(&format!("http://{HOST}/private"), options);
-    ensure!(private(&["--user", &format!("phone:{PASSWORD}")])? == "undionly.kpxe");
-    ensure!(private(&["--write-out", "%{http_code}"])?.ends_with("401"));
+    let private = |options: &[&str]| crate::curl("http://127.0.0.1/private").args(options).on(1);
+    ensure!(private(&["--user", &format!("phone:{PASSWORD}")]).text()? == "undionly.kpxe");
+    ensure!(private(&[]).response()?.0 == 401);
     Ok(())
 }
 

@@ -94,6 +94,27 @@ fn bare_store_admits_only_its_first_user_and_an_open_one_is_held_until_it_states
         ensure!(put("--insecure https://store").is_err() && put("http://store").is_err());
         let read = space.kubectl(&["exec", "store-0", "--", "quorate-agent", "kv", "get", "colour"])?;
         assert_eq!(read, "red");
+        let marker = "5ec2e7";
+        space.kubectl(&[
+            "exec",
+            "store-0",
+            "--",
+            "quorate-agent",
+            "kv",
+            "set",
+            marker,
+            marker,
+            "--blocking",
+        ])?;
+        let admin = admin_client::endpoints::ALL
+            .iter()
+            .map(|route| format!("http://store-read:{ADMIN_PORT}{}", route.path));
+        let reads = ["store:2390", "store-read:2391"].map(|host| format!("https://{host}/v1/kv?prefix="));
+        let urls = Vec::from_iter(admin.chain(reads));
+        let mut line = vec!["curl", "-sSkg", "-m", "20"];
+        line.extend(urls.iter().map(String::as_str));
+        let seen = client.run(&line)?;
+        ensure!(seen.contains("store-0") && !seen.contains(marker), "{seen}");
 
         store.change(&json!({"access": "Open"}))?;
         eventually("a stranger writes", DEADLINE, || took(&put("http://store")?))?;

@@ -2,6 +2,7 @@
 
 mod admin_access;
 mod caches;
+mod client_cas;
 mod closed;
 mod effects;
 mod files;

@@ -253,3 +253,23 @@ fn start_with_a_wrong_secret_changes_no_key_until_it_is_accepted() -> anyhow::Re
         })
     })
 }
+
+#[test]
+fn newest_secret_restores_an_archived_backup_from_before_a_rotation() -> anyhow::Result<()> {
+    const ARCHIVE: &str = "--archive=/var/lib/quorate/archive";
+    with_own_secrets(Setup::kv(), |machines| {
+        for secret in ["old", "new"] {
+            machines.cli(&format!("kv set secret {secret} --blocking"))?;
+            machines.cli(&format!("backup --service kv {ARCHIVE} --name {secret}"))?;
+            if secret == "old" {
+                rotate(machines, &ALL, || Ok(()))?;
+                machines.await_whole()?;
+            }
+        }
+        machines.kill_all(ALL);
+        fs::remove_dir_all(machines.data(1))?;
+        machines.configure(1, &Setup::kv().members(1).file(1))?;
+        start(machines, 1, "new", &[ARCHIVE, "--backup=old"])?;
+        machines.await_cli("kv get secret", 0, "old").map(drop)
+    })
+}

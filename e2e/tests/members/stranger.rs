@@ -1,5 +1,7 @@
 //! A host without any credential learns nothing that the clients of default groups have stored, and changes nothing.
 
+use std::process::Command;
+
 use admin_client::endpoints;
 use anyhow::ensure;
 use e2e::clock::DEADLINE;
@@ -59,6 +61,34 @@ fn try_admin_ports(machines: &Machines, numbers: &[usize], name: &str) -> anyhow
     try_paths(port, numbers, &Vec::from_iter(paths.chain(through)))
 }
 
+/// Takes a backup with the default options, and searches its bytes. It must restore with the secret, and only with that.
+fn try_archive(machines: &Machines, to_file: bool) -> anyhow::Result<()> {
+    let (place, secret) = (
+        machines.scratch().join(format!("backup-{to_file}")),
+        machines.secret_file()?,
+    );
+    let named = format!("{} {}", if to_file { "" } else { "--archive" }, place.display());
+    let (_, said) = machines.cli_outcome(&format!("backup --service {} {named}", machines.service()))?;
+    ensure!(said.contains("keep a copy of the secret"), "{said}");
+    let found = Command::new("grep").args(["-rla", MARKER]).arg(&place).output()?;
+    ensure!(found.status.code() == Some(1), "{found:?}");
+    let check = |key: &str| {
+        let line = format!("restore --check {named} {key}");
+        anyhow::Ok(
+            Command::new(e2e::program::agent()?)
+                .args(line.split_whitespace())
+                .output()?,
+        )
+    };
+    let (without, with) = (check("")?, check(&format!("--archive-key {}", secret.display()))?);
+    ensure!(
+        String::from_utf8_lossy(&without.stderr).contains("--archive-key"),
+        "{without:?}"
+    );
+    ensure!(with.status.success(), "{with:?}");
+    Ok(())
+}
+
 #[test]
 fn stranger_gets_no_key_value_or_password_from_a_default_store() -> anyhow::Result<()> {
     let setup = Setup::kv().options(json!({"access": null})).witness().cache();
@@ -104,7 +134,8 @@ fn stranger_gets_no_key_value_or_password_from_a_default_store() -> anyhow::Resu
         try_paths(2390, &[1, 2, 4], &paths)?;
         try_paths(2391, &MACHINES, &paths)?;
         ensure!(machines.cli("kv range")? == before);
-        Ok(())
+        try_archive(machines, false)?;
+        try_archive(machines, true)
     })
 }
 
@@ -145,7 +176,7 @@ fn stranger_gets_no_upload_table_or_device_from_a_boot_server() -> anyhow::Resul
             ensure!(!content.contains(MARKER), "{name} at {host}");
         }
         ensure!(machines.cli("files ls")? == before);
-        Ok(())
+        try_archive(machines, false)
     })
 }
 
@@ -158,6 +189,31 @@ fn stranger_gets_no_topic_or_ban_from_the_admin_port_of_a_hub() -> anyhow::Resul
             machines.admin_request(1, "/")?.text()?.contains("topic-")
                 || machines.admin_request(2, "/")?.text()?.contains("topic-")
         );
-        try_admin_ports(machines, &[1, 3], "known")
+        try_admin_ports(machines, &[1, 3], "known")?;
+        try_archive(machines, false)
     })
+}
+
+#[test]
+fn boot_server_neither_asks_for_a_password_nor_takes_one_over_plain_http() -> anyhow::Result<()> {
+    let options = json!({
+        "http": {"listen": "0.0.0.0:80", "passwordsNeedTls": true},
+        "usersFile": "/var/lib/quorate/users",
+        "names": [{"pattern": "^phone$", "users": ["*"]}],
+    });
+    Setup::tftp()
+        .members(1)
+        .options(options)
+        .on_idle_machines(|machines| {
+            machines.write_file(1, "users", "ann:a\n")?;
+            machines.start_configured(1)?;
+            machines.await_whole()?;
+            machines.put(1, "phone", MARKER.as_bytes())?;
+            ensure!(curl("http://ann:a@127.0.0.1/phone").on(1).text()? == MARKER);
+            for url in ["http://10.0.0.1/phone", "http://ann:a@10.0.0.1/phone"] {
+                let (status, why) = curl(url).response()?;
+                ensure!(status == 403 && why.contains("needs HTTPS"), "{status} {why}");
+            }
+            Ok(())
+        })
 }

@@ -150,6 +150,7 @@ fn http(cluster: &TftpCluster, listen: IpAddr) -> Result<Option<HttpSettings>, I
     Ok(http.map(|(http, port)| {
         let mut config = HttpSettings::at(SocketAddr::new(listen, port.pod_port));
         config.limits = http.limits.clone();
+        config.passwords_need_tls = http.passwords_need_tls.unwrap_or(true);
         config.tls = server_tls(http.tls.as_ref().map(|tls| &tls.secret_ref));
         config
     }))

@@ -37,6 +37,10 @@ settings! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         [machine]
         pub tls: Option<ServerTls>,
+        /// Whether a password from another machine is taken only over HTTPS. Default: true.
+        #[serde(default = "crate::config::yes", skip_serializing_if = "Clone::clone")]
+        [machine]
+        pub passwords_need_tls: bool,
     }
 }
 
@@ -48,6 +52,7 @@ impl HttpSettings {
             listen,
             limits: HttpPortOptions::default(),
             tls: None,
+            passwords_need_tls: true,
         }
     }
 }

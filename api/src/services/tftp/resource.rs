@@ -100,6 +100,9 @@ pub struct TftpHttpSpec {
     /// Changes need no restart. Default: no client can log in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users_secret_ref: Option<SecretKeyRef>,
+    /// Whether a password is taken only over HTTPS. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub passwords_need_tls: Option<bool>,
 }
 
 /// A file in a ConfigMap of the same namespace.

@@ -93,31 +93,29 @@ pub(super) fn store_protections(machines: &mut Machines) -> anyhow::Result<()> {
     let tls = json!({"certFile": certificate, "keyFile": format!("{DISK}/tls.key")});
     let service = json!({"kind": ServiceKind::Kv, "tls": tls, "clientCaFile": certificate});
     start_with(machines, &[agent()?.into()], service, "")?;
-    machines.await_cli(&format!("config history --dir {DISK}/kv"), 0, REQUIRED)?;
+    machines.await_cli(&format!("config show --dir {DISK}/kv"), 0, "clientCaFile")?;
     machines.kill(1);
     Ok(fs::rename(disk.join("kv"), disk.join("protected"))?)
 }
 
-/// Checks that the machine and the group of a store both remember that it had a client CA.
+/// Checks that a store still requires its client CA, and that its group stores it once the machine's file names it.
 pub fn check_protections(machines: &mut Machines) -> anyhow::Result<()> {
     let disk = machines.disk(1);
     fs::rename(disk.join("protected"), disk.join("kv"))?;
-    let tls = json!({"certFile": format!("{DISK}/tls.crt"), "keyFile": format!("{DISK}/tls.key")});
-    let open = json!({"kind": ServiceKind::Kv, "tls": tls});
-    super::configure(machines, open.clone())?;
+    let [certificate, key] = ["tls.crt", "tls.key"].map(|name| format!("{DISK}/{name}"));
+    let mut service = json!({"kind": ServiceKind::Kv, "tls": {"certFile": certificate, "keyFile": key}});
+    let read = || {
+        crate::curl("https://127.0.0.1:2391/v1/kv/a")
+            .args(["--insecure"])
+            .on(1)
+    };
+    super::configure(machines, service.clone())?;
     machines.start_configured(1)?;
-    eventually("the member refuses to start", DEADLINE, || {
-        has(&machines.agent(1)?.output(), "protections.json")
-    })?;
-    fs::remove_file(disk.join("kv/protections.json"))?;
-    start_with(machines, &[agent()?.into()], open, "")?;
-    // The group gives its requirement up in a second version, now that its only member lacks the CA.
-    eventually("the group drops its requirement", DEADLINE, || {
-        let history = machines.cli(&format!("config history --dir {DISK}/kv"))?;
-        ensure!(history.matches(REQUIRED).count() == 2, "{history}");
-        Ok(())
-    })
+    machines.await_log(1, "service.clientCaFile")?;
+    ensure!(!read().response().is_ok_and(|(status, _)| status == 200));
+    service["clientCaFile"] = json!(certificate);
+    start_with(machines, &[agent()?.into()], service, "")?;
+    machines
+        .await_cli(&format!("config show --dir {DISK}/kv"), 0, "clientCaFile")
+        .map(drop)
 }
-
-/// The comment of a version of the configuration that changes the requirement.
-const REQUIRED: &str = "what most members require";

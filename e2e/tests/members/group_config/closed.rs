@@ -160,35 +160,3 @@ fn member_without_a_quorum_yields_to_one_with_newer_files() -> anyhow::Result<()
         await_holder(machines, 2)
     })
 }
-
-#[test]
-fn new_machine_without_the_client_ca_serves_nothing_until_most_members_lack_it() -> anyhow::Result<()> {
-    let tls = json!({"certFile": "/var/lib/quorate/crt", "keyFile": "/var/lib/quorate/key"});
-    let closed = Setup::kv().options(json!({"tls": tls, "clientCaFile": tls["certFile"]}));
-    closed.spares(1).on_idle_machines(|machines| {
-        let pair = rcgen::generate_simple_self_signed(["store".to_owned()])?;
-        for number in ALL {
-            machines.write_file(number, "crt", pair.cert.pem())?;
-            machines.write_file(number, "key", pair.signing_key.serialize_pem())?;
-            machines.start_configured(number)?;
-        }
-        await_history(machines, "what most members require")?;
-        let reinstall = |machines: &mut Machines, number: usize| {
-            machines.kill(number);
-            fs::remove_file(machines.data(number).join("protections.json"))?;
-            machines.configure(number, &Setup::kv().file(number))?;
-            machines.start_configured(number)
-        };
-        let read = |number: usize| curl(format!("http://10.0.0.{number}:2391/v1/kv/a?consistent=false"));
-        reinstall(machines, 3)?;
-        start_cache(machines, Setup::kv())?;
-        for number in [3, CACHE] {
-            machines.await_alarm(number, Some("this machine lacks it"))?;
-            responds(read(number), 503)?;
-        }
-        reinstall(machines, 2)?;
-        [2, 3, CACHE]
-            .into_iter()
-            .try_for_each(|number| eventually("the store opens", DEADLINE, || responds(read(number), 200)))
-    })
-}

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn back_up(machines: &Machines) -> anyhow::Result<String> {
+pub(super) fn back_up(machines: &Machines) -> anyhow::Result<String> {
     machines.cli(&format!(
         "backup --service {} --archive {ARCHIVE}",
         machines.service()
@@ -10,7 +10,7 @@ fn back_up(machines: &Machines) -> anyhow::Result<String> {
 }
 
 /// Replaces the group with one that the first machine restores from [`ARCHIVE`].
-fn restore(machines: &mut Machines, setup: Setup) -> anyhow::Result<()> {
+pub(super) fn restore(machines: &mut Machines, setup: Setup) -> anyhow::Result<()> {
     machines.kill_all(ALL);
     fs::remove_dir_all(machines.data(1))?;
     machines.configure(1, &setup.members(1).file(1))?;
@@ -138,38 +138,6 @@ fn weaker_files_on_most_seeds_open_no_restored_file() -> anyhow::Result<()> {
 }
 
 #[test]
-fn store_that_required_certificates_is_restored_only_with_a_client_ca() -> anyhow::Result<()> {
-    let tls = json!({"certFile": "/var/lib/quorate/crt", "keyFile": "/var/lib/quorate/key"});
-    let open = || Setup::kv().options(json!({"tls": tls}));
-    let closed = || Setup::kv().options(json!({"tls": tls, "clientCaFile": tls["certFile"]}));
-    on_three(Setup::kv().witness(), |machines| {
-        let pair = rcgen::generate_simple_self_signed(["store".to_owned()])?;
-        machines.kill_all(ALL);
-        for number in ALL {
-            machines.write_file(number, "crt", pair.cert.pem())?;
-            machines.write_file(number, "key", pair.signing_key.serialize_pem())?;
-            let setup = if number == 3 { Setup::kv() } else { closed() };
-            machines.configure(number, &setup.witness().virtual_ip().file(number))?;
-            machines.start_configured(number)?;
-        }
-        // The only follower is then the witness, which has no client CA.
-        machines.await_whole()?;
-        machines.kill(2);
-        eventually("the first machine leads", DEADLINE, || {
-            ensure!(machines.leader(&[1, 3], 3)? == 1);
-            Ok(())
-        })?;
-        back_up(machines)?;
-        restore(machines, open())?;
-        machines.await_log(1, "would lack service.clientCaFile")?;
-        restore(machines, closed())?;
-        eventually("the restored group has a leader", DEADLINE, || {
-            machines.leader(&[1], 1).map(drop)
-        })
-    })
-}
-
-#[test]
 fn old_member_without_a_leader_does_not_take_the_archive_back() -> anyhow::Result<()> {
     on_three(Setup::tftp(), |machines| {
         let old = machines.disk(1).join("old");
@@ -216,55 +184,5 @@ fn backup_after_a_revert_of_the_disk_is_the_newest() -> anyhow::Result<()> {
         back_up(machines)?;
         restore(machines, Setup::tftp())?;
         machines.await_served(1, "menu", b"current")
-    })
-}
-
-#[test]
-fn revocation_list_that_one_machine_misses_raises_an_alarm_and_a_restore_needs_one() -> anyhow::Result<()> {
-    let tls = json!({"certFile": "/var/lib/quorate/crt", "keyFile": "/var/lib/quorate/key"});
-    let unlisted = || Setup::kv().options(json!({"tls": tls, "clientCaFile": tls["certFile"]}));
-    let listed = unlisted().options(json!({"clientCrlFile": "/var/lib/quorate/crl"}));
-    let (params, key) = (
-        rcgen::CertificateParams::new(["store".to_owned()])?,
-        rcgen::KeyPair::generate()?,
-    );
-    let (certificate, issuer) = (
-        params.self_signed(&key)?,
-        rcgen::Issuer::from_params(&params, &key),
-    );
-    // Each machine gets another issue of the list.
-    let revoke = |machines: &Machines, number: usize, serial: u64| {
-        let revoked = rcgen::RevokedCertParams {
-            serial_number: serial.into(),
-            revocation_time: rcgen::date_time_ymd(2026, 1, 1),
-            reason_code: None,
-            invalidity_date: None,
-        };
-        let list = rcgen::CertificateRevocationListParams {
-            this_update: rcgen::date_time_ymd(2026, 1, 1),
-            next_update: rcgen::date_time_ymd(2026, 2, 1),
-            crl_number: (number as u64).into(),
-            issuing_distribution_point: None,
-            revoked_certs: vec![revoked],
-            key_identifier_method: rcgen::KeyIdMethod::Sha256,
-        };
-        machines.write_file(number, "crl", list.signed_by(&issuer)?.pem()?)
-    };
-    listed.on_idle_machines(|machines| {
-        for number in ALL {
-            machines.write_file(number, "crt", certificate.pem())?;
-            machines.write_file(number, "key", key.serialize_pem())?;
-            revoke(machines, number, if number == 1 { 7 } else { 8 })?;
-            machines.start_configured(number)?;
-        }
-        machines.await_alarm(1, Some("refuses other clients"))?;
-        revoke(machines, 1, 8)?;
-        ALL.into_iter()
-            .try_for_each(|number| machines.await_alarm(number, None))?;
-        back_up(machines)?;
-        restore(machines, unlisted())?;
-        machines
-            .await_log(1, "would lack service.clientCrlFile")
-            .map(drop)
     })
 }

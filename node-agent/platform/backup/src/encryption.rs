@@ -60,11 +60,15 @@ pub(super) enum OpenError {
     Read(io::Error),
     #[error("the file is not encrypted")]
     NotEncrypted,
-    #[error("the file cannot be read because it is encrypted: pass the group's secret or the archive's key file with --archive-key")]
+    #[error(
+        "the file cannot be read because it is encrypted: pass the group's secret or the archive's key file with --archive-key"
+    )]
     NoKey,
     #[error("the file is truncated")]
     CutOff,
-    #[error("decryption failed: the key is wrong, or the file was modified. --archive-key takes another group's secret or key file")]
+    #[error(
+        "decryption failed: the key is wrong, or the file was modified. --archive-key takes another group's secret or key file"
+    )]
     OtherKey,
     #[error("the file was encrypted under another name: rename it back to its original name")]
     Renamed,
@@ -129,7 +133,10 @@ impl ArchiveKey {
     }
 
     pub(super) fn fingerprint(&self) -> Fingerprint {
-        let sum = digest(&SHA256, &[b"quorate archive key".as_slice(), self.0.as_bytes()].concat());
+        let sum = digest(
+            &SHA256,
+            &[b"quorate archive key".as_slice(), self.0.as_bytes()].concat(),
+        );
         Fingerprint(std::array::from_fn(|at| sum.as_ref()[at]))
     }
 
@@ -243,7 +250,7 @@ mod tests {
     use super::*;
 
     fn key(byte: u8) -> ArchiveKey {
-        ArchiveKey(vec![byte; 32])
+        ArchiveKey(char::from(byte).to_string().repeat(32))
     }
 
     async fn opened(keys: &[ArchiveKey], sealed: &Bytes) -> anyhow::Result<Bytes> {
@@ -297,7 +304,7 @@ mod tests {
         let (new, old) = ("n".repeat(32), "o".repeat(32));
         let keys = ArchiveKey::parse_all(&format!("\r\n{new} \r\n\r\n{old}\r\n\r\n")).unwrap();
         let keys: Vec<_> = keys.into_iter().map(|key| key.0).collect();
-        assert_eq!(keys, [new.as_bytes(), old.as_bytes()]);
+        assert_eq!(keys, [new.as_str(), old.as_str()]);
         for (text, why) in [
             (" \n".to_owned(), "the key file is empty"),
             (format!("{new}\nshort"), "line 2 has 5 characters"),

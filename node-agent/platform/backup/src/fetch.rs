@@ -104,8 +104,13 @@ async fn source_of(selection: &Selection) -> anyhow::Result<Selection> {
         return Ok(selection.clone());
     };
     own.from.archive.place.clone_from(place);
-    let history =
-        async |of: &Selection| anyhow::Ok(Catalog::read(&Archive::open(&of.from.archive).await?).await?.history());
+    let history = async |of: &Selection| {
+        anyhow::Ok(
+            Catalog::read(&Archive::open(&of.from.archive).await?)
+                .await?
+                .history(),
+        )
+    };
     let (backups, sources) = (history(&own).await?, history(selection).await?);
     let is_foreign =
         |group| !sources.entries().is_empty() && sources.entries().iter().all(|entry| !entry.is_of(group));

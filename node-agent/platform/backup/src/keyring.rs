@@ -40,14 +40,27 @@ pub(super) struct Keyring {
 pub(super) fn candidates(file: Option<&Path>, of_group: &GroupKeys) -> anyhow::Result<[Vec<ArchiveKey>; 2]> {
     let named = file.map(ArchiveKey::read_all).transpose()?.unwrap_or_default();
     let derived = named.iter().zip(file.iter().cycle()).flat_map(|(line, file)| {
-        [Secret::of(line.0.as_bytes(), file).backup_key(), keys::backup_key_of(&line.0)]
+        [
+            Secret::of(line.0.as_bytes(), file).backup_key(),
+            keys::backup_key_of(&line.0),
+        ]
     });
-    let of_groups = of_group.0.iter().cloned().chain(derived).map(ArchiveKey).collect();
+    let of_groups = of_group
+        .0
+        .iter()
+        .cloned()
+        .chain(derived)
+        .map(ArchiveKey)
+        .collect();
     Ok([named, of_groups])
 }
 
 impl Keyring {
-    pub(super) async fn open(storage: &Storage, file: Option<&Path>, of_group: &GroupKeys) -> anyhow::Result<Self> {
+    pub(super) async fn open(
+        storage: &Storage,
+        file: Option<&Path>,
+        of_group: &GroupKeys,
+    ) -> anyhow::Result<Self> {
         let [mut all, mut candidates] = candidates(file, of_group)?;
         let (is_named, mut listed) = (!all.is_empty(), BTreeSet::new());
         all.extend(candidates.first().filter(|_| !is_named).cloned());
@@ -56,7 +69,10 @@ impl Keyring {
             false => storage.list(FOLDER).await?,
         };
         while let Some(key) = candidates.pop() {
-            let Some(place) = unread.iter().position(|name| *name == key.fingerprint().to_string()) else {
+            let Some(place) = unread
+                .iter()
+                .position(|name| *name == key.fingerprint().to_string())
+            else {
                 continue;
             };
             unread.swap_remove(place);
@@ -73,7 +89,11 @@ impl Keyring {
                 all.push(key);
             }
         }
-        Ok(Self { all, is_named, listed })
+        Ok(Self {
+            all,
+            is_named,
+            listed,
+        })
     }
 
     /// Writes the list of the group's key, if that encrypts and the archive lacks it. The caller holds the lock.
@@ -86,7 +106,9 @@ impl Keyring {
         }
         let lines = Vec::from_iter(former.iter().map(|former| former.0.as_str())).join("\n");
         let file = list_of(key);
-        storage.write(&file, encryption::seal(key, &file, from_bytes(lines.into()))).await?;
+        storage
+            .write(&file, encryption::seal(key, &file, from_bytes(lines.into())))
+            .await?;
         note(format_args!("{KEEP_THE_SECRET}"));
         Ok(())
     }
@@ -102,7 +124,12 @@ async fn former_keys(storage: &Storage, key: &ArchiveKey) -> anyhow::Result<Vec<
     let read = async {
         let (_, chunks) = encryption::open(std::slice::from_ref(key), &file, chunks).await?;
         let bytes = read_to_end(chunks, LIST_BYTES_MAX).await?;
-        anyhow::Ok(str::from_utf8(&bytes)?.lines().map(|line| ArchiveKey(line.to_owned())).collect())
+        anyhow::Ok(
+            str::from_utf8(&bytes)?
+                .lines()
+                .map(|line| ArchiveKey(line.to_owned()))
+                .collect(),
+        )
     };
     read.await.with_context(|| storage.reading(&file))
 }
@@ -123,7 +150,10 @@ mod tests {
 
     #[tokio::test]
     async fn newest_secret_opens_all_earlier_backups_and_an_earlier_one_no_later() {
-        let (dir, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let (dir, file) = (
+            tempfile::tempdir().unwrap(),
+            tempfile::NamedTempFile::new().unwrap(),
+        );
         let config = ArchiveConfig {
             place: dir.path().display().to_string(),
             ..ArchiveConfig::default()
@@ -138,7 +168,9 @@ mod tests {
         }
         for (given, expected) in [(4, &[1, 2, 4][..]), (3, &[]), (2, &[1, 2]), (1, &[1])] {
             std::fs::write(&file, secret(given)).unwrap();
-            let keyring = Keyring::open(&storage, Some(file.path()), &GroupKeys::default()).await.unwrap();
+            let keyring = Keyring::open(&storage, Some(file.path()), &GroupKeys::default())
+                .await
+                .unwrap();
             let opens = |number: &u8| keyring.all.iter().any(|known| known.0 == key(*number));
             assert_eq!(Vec::from_iter((1..=4).filter(opens)), expected, "secret {given}");
         }

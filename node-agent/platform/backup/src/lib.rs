@@ -67,14 +67,21 @@ use lock::Lock;
 use members::SourceMembers;
 pub use members::{ContentSource, LocalMember, OpenedContent};
 pub use part::{NameFilter, Part};
-pub use restore::{CREDENTIALS_OF_FILE, convert_etcd_snapshot, decrypt, is_encrypted, load, read, read_encrypted, verify_contents_beside};
+pub use restore::{
+    CREDENTIALS_OF_FILE, convert_etcd_snapshot, decrypt, is_encrypted, load, read, read_encrypted,
+    verify_contents_beside,
+};
 pub use selection::{Exceptions, Selection};
 
 /// Writes a backup of the group to `file`, encrypted with the first of `keys` if there is one. Returns its header, and its size in bytes.
 ///
 /// Call [`check_file_target`] first. If the group has a leader, the backup includes every write that was acknowledged
 /// before the call.
-pub async fn save_to_file(group: &Leader, file: &Path, keys: &GroupKeys) -> anyhow::Result<(BackupHeader, u64)> {
+pub async fn save_to_file(
+    group: &Leader,
+    file: &Path,
+    keys: &GroupKeys,
+) -> anyhow::Result<(BackupHeader, u64)> {
     let members = SourceMembers::of(group).await?;
     // --admin may point to a group of another service.
     expect_no_files(members.service)?;
@@ -100,12 +107,17 @@ pub async fn keys_of(group: &Leader) -> anyhow::Result<GroupKeys> {
         Box::pin(async {
             match client.backup_keys().await {
                 // A member of log format 15 has no such route, and could restore no backup with these keys.
-                Err(admin_client::ClientError::Refused { status, .. }) if status == 404 => Ok(GroupKeys::default()),
+                Err(admin_client::ClientError::Refused { status, .. }) if status == 404 => {
+                    Ok(GroupKeys::default())
+                }
                 keys => keys,
             }
         })
     });
-    Ok(futures::future::select_ok(asked).await.context("asking the group for the key of its backups")?.0)
+    Ok(futures::future::select_ok(asked)
+        .await
+        .context("asking the group for the key of its backups")?
+        .0)
 }
 
 /// Checks, without a request, that a backup of a `service` group can be written to `file`.

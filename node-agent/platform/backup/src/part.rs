@@ -43,7 +43,12 @@ pub struct Part {
 
 impl Part {
     /// Replays the archive up to the selected moment, or reads the selected backup. `dir` holds temporary files.
-    pub async fn read(selection: &BackupSelection, keys: operator_api::config::GroupKeys, names: NameFilter, dir: &Path) -> anyhow::Result<Self> {
+    pub async fn read(
+        selection: &BackupSelection,
+        keys: operator_api::config::GroupKeys,
+        names: NameFilter,
+        dir: &Path,
+    ) -> anyhow::Result<Self> {
         let selection = selection.selection(keys).context("name an --archive")?;
         ensure!(
             names.prefix.is_some(),

@@ -37,7 +37,10 @@ const READ_BYTES: u64 = 1 << 20;
 /// Whether `file` can be read, and is encrypted.
 pub fn is_encrypted(file: &Path) -> bool {
     let mut mark = [0; encryption::MAGIC.len()];
-    File::open(file).and_then(|mut file| file.read_exact(&mut mark)).is_ok() && mark == *encryption::MAGIC
+    File::open(file)
+        .and_then(|mut file| file.read_exact(&mut mark))
+        .is_ok()
+        && mark == *encryption::MAGIC
 }
 
 /// Decrypts a single backup file into `out`, with one of a group's `keys` or of the secrets in `key_file`. Blocks.
@@ -51,7 +54,9 @@ pub fn decrypt(file: &Path, key_file: Option<&Path>, keys: &GroupKeys, mut out: 
     });
     let copied = async {
         let (_, mut chunks) = match encryption::open(&keys, ANY_NAME, stream::iter(chunks).boxed()).await {
-            Err(encryption::OpenError::Renamed) => anyhow::bail!("it is a part of an archive: name its folder with --archive"),
+            Err(encryption::OpenError::Renamed) => {
+                anyhow::bail!("it is a part of an archive: name its folder with --archive")
+            }
             opened => opened?,
         };
         while let Some(chunk) = chunks.try_next().await? {
@@ -59,7 +64,9 @@ pub fn decrypt(file: &Path, key_file: Option<&Path>, keys: &GroupKeys, mut out: 
         }
         Ok(())
     };
-    copied.now_or_never().expect("the chunks come from blocking reads")
+    copied
+        .now_or_never()
+        .expect("the chunks come from blocking reads")
 }
 
 /// Like [`read`], for a file that may be encrypted; see [`decrypt`]. The decrypted copy is a file without a name in `scratch`.

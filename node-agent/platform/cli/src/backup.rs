@@ -88,9 +88,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 pub async fn reading_keys(target: Option<(&Target, ServiceKind)>) -> GroupKeys {
     let mut keys = GroupKeys(member::group::backup_keys());
     if let Some((target, service)) = target {
-        keys.0.extend(target.own_token(service).map(|token| keys::backup_key_of(&token)));
+        keys.0
+            .extend(target.own_token(service).map(|token| keys::backup_key_of(&token)));
         if let Some(Ok(leader)) = target.admin().map(|_| target.leader(service)) {
-            keys.0.extend(backup::keys_of(&leader).await.unwrap_or_default().0);
+            keys.0
+                .extend(backup::keys_of(&leader).await.unwrap_or_default().0);
         }
     }
     keys

@@ -50,7 +50,7 @@ impl Invocation for Command {
             Self::Backup(args) => Job::of(progress::shown(crate::backup::run(args))),
             Self::Changes(args) => Job::of(async move {
                 let keys = crate::backup::reading_keys(None).await;
- args.print(keys, crate::backup::scratch()?.path(), &mut std::io::stdout())
+                args.print(keys, crate::backup::scratch()?.path(), &mut std::io::stdout())
                     .await
             }),
             Self::AcceptSecret(args) => Job::of(crate::accept_secret::run(args)),

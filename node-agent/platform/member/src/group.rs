@@ -222,13 +222,18 @@ fn known() -> Vec<PathBuf> {
 
 /// The keys of the backups of all groups on this machine whose admin token the user may read.
 pub fn backup_keys() -> Vec<String> {
-    let groups = known().into_iter().filter_map(|dir| GroupDescription::resolve(&dir).ok());
+    let groups = known()
+        .into_iter()
+        .filter_map(|dir| GroupDescription::resolve(&dir).ok());
     let tokens = groups.flat_map(|mut group| {
         let present = group.token();
         group.token_file.set_file_name(keys::secret::FORMER_TOKEN_FILE);
         [present, group.token()]
     });
-    tokens.flatten().map(|token| keys::backup_key_of(&token)).collect()
+    tokens
+        .flatten()
+        .map(|token| keys::backup_key_of(&token))
+        .collect()
 }
 
 /// The directories of this machine's members, one for each service.

@@ -167,7 +167,9 @@ async fn execute(args: Args) -> anyhow::Result<ExitCode> {
         }
         Command::Restore(copy) => {
             let keys = cli::backup::reading_keys(Some((&args.target, operator_api::ServiceKind::Kv))).await;
-            return restore::run(&client, keys, copy).await.map(|()| ExitCode::SUCCESS);
+            return restore::run(&client, keys, copy)
+                .await
+                .map(|()| ExitCode::SUCCESS);
         }
         Command::User { command } => return users::run(&store, command).await.map(|()| ExitCode::SUCCESS),
         Command::Hold(command) => return hold(&client, command, &args).await,

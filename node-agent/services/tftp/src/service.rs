@@ -76,18 +76,21 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let sources = Sources::new(configured, LOCAL_ROOT, &files, &replica, registry)?;
     let sources = sources.removing_orphans_if(Arc::new(move || *member.are_sources_agreed.borrow()));
     let lacks = lacks(files.clone(), sources.pending(), replica.volatile());
-    let web = web(tftp, member.sockets, &options, &replica)?;
-    let web = serve_web(web, member.until.clone());
+    let web = serve_web(
+        web(tftp, member.sockets, &options, &replica)?,
+        member.until.clone(),
+    );
     let service = tftp_server::tftp::serve(options, replica.clone(), member.until);
     let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
+    let (is_cache, shared) = (cache.is_some(), (controls, metrics.clone()));
     let admin = Adapter::new(
         files.clone(),
         replica.clone(),
-        (controls, metrics.clone()),
+        shared,
         sources.control(),
-        cache.is_some(),
+        is_cache,
     );
-    let upkeep = keep_boot_records(&files, &replica, cache.is_some());
+    let upkeep = keep_boot_records(&files, &replica, is_cache);
     let reconfigure = settings::reconfigure(updates, files.clone(), sources.updates(), replica.health());
     let serving = Box::pin(async {
         tokio::select! {
@@ -96,6 +99,7 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
             never = upkeep => match never {},
         }
     });
+    let counted = admin.clone();
     let started = Started {
         contents: Some(Arc::new(contents::Contents(files, replica.clone()))),
         reconfigure,
@@ -103,10 +107,7 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         content: Arc::new(move || tftp_server::tftp::transfers(&replica, &metrics, TRANSFERS_SHOWN_MAX)),
         lacks,
         handlers: admin.handlers(),
-        missing_files: Some(Arc::new({
-            let admin = admin.clone();
-            move || admin.missing()
-        })),
+        missing_files: Some(Arc::new(move || counted.missing())),
         probed: probes::ports,
         ..Started::new((node, live), client_address, serving)
     };

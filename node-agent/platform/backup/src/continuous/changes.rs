@@ -47,7 +47,12 @@ fn time(text: &str) -> Result<u64, String> {
 
 impl ChangesArgs {
     /// Writes the list, oldest first. `dir` holds temporary files. Fails at the end if a segment was unreadable.
-    pub async fn print(&self, keys: operator_api::config::GroupKeys, dir: &Path, out: &mut dyn Write) -> anyhow::Result<()> {
+    pub async fn print(
+        &self,
+        keys: operator_api::config::GroupKeys,
+        dir: &Path,
+        out: &mut dyn Write,
+    ) -> anyhow::Result<()> {
         ensure!(
             self.until.is_none() || self.since <= self.until,
             "--since is later than --until"

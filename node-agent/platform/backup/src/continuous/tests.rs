@@ -81,7 +81,9 @@ impl Site {
             ..ArchiveConfig::default()
         };
         Self {
-            archive: futures::FutureExt::now_or_never(Archive::open(&config)).unwrap().unwrap(),
+            archive: futures::FutureExt::now_or_never(Archive::open(&config))
+                .unwrap()
+                .unwrap(),
             dir,
             group: Uuid::from_u128(7),
             log: log.collect(),
@@ -389,7 +391,11 @@ async fn changes_are_counted_by_folder_and_show_no_values() {
     let mut text = Vec::new();
     crate::ChangesArgs::from_arg_matches(&line)
         .unwrap()
-        .print(site.dir.path(), &mut text)
+        .print(
+            operator_api::config::GroupKeys::default(),
+            site.dir.path(),
+            &mut text,
+        )
         .await
         .unwrap();
     assert_eq!(

@@ -70,8 +70,13 @@ pub async fn run_with(args: RestoreArgs, key: Option<String>, verify: Verify<'_>
     let outcome = async {
         match &args.file {
             Some(sealed) if is_encrypted => {
-                backup::decrypt(sealed, args.archived.key_file(), &keys, &std::fs::File::create(&file)?)
-                    .with_context(|| format!("{} cannot be restored", sealed.display()))?;
+                backup::decrypt(
+                    sealed,
+                    args.archived.key_file(),
+                    &keys,
+                    &std::fs::File::create(&file)?,
+                )
+                .with_context(|| format!("{} cannot be restored", sealed.display()))?;
                 writeln!(output::stderr(), "quorate-agent: {}", backup::CREDENTIALS_OF_FILE)?;
             }
             Some(snapshot) => backup::convert_etcd_snapshot(snapshot, &file)?,

@@ -38,8 +38,16 @@ async fn continuous(call: Call, (): ()) -> Outcome<Option<ContinuousStatus>> {
 
 /// Only a member that holds the group's data responds: any other may not know its format or its former secrets.
 async fn keys(Call { admin, .. }: Call, (): ()) -> Outcome<operator_api::config::GroupKeys> {
-    let live = admin.config.as_ref().filter(|_| admin.monitor.is_some() && admin.control.status().applied_index > 0);
-    let is_outside = || ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "this is no member of a group yet");
+    let live = admin
+        .config
+        .as_ref()
+        .filter(|_| admin.monitor.is_some() && admin.control.status().applied_index > 0);
+    let is_outside = || {
+        ErrorResponse::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this is no member of a group yet",
+        )
+    };
     Ok(live.ok_or_else(is_outside)?.backup_keys())
 }
 

@@ -216,7 +216,9 @@ impl LiveConfig {
     /// The keys that encrypt the group's backups by default. A pod's resource names its key, a local group has no secret to
     /// keep, and members of log format 15 could neither continue nor restore such an archive.
     pub fn backup_keys(&self) -> operator_api::config::GroupKeys {
-        match self.own().deployment() == Deployment::Machine && self.node().group_format() >= super::closing::FORMAT {
+        match self.own().deployment() == Deployment::Machine
+            && self.node().group_format() >= super::closing::FORMAT
+        {
             true => self.keys().of_backups(),
             false => operator_api::config::GroupKeys::default(),
         }

@@ -8,7 +8,6 @@ use anyhow::{Context as _, anyhow};
 use base::TextInput;
 use futures::future::BoxFuture;
 use listenfd::ListenFd;
-use operator_api::MemberConfig;
 use operator_api::config::{Durability, Timing};
 use prometheus::Registry;
 use replication::edge::UpstreamLink;

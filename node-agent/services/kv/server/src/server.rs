@@ -29,7 +29,7 @@ pub use crate::requests::status::{StatusHandle, alarm_at, detail, journal_tail};
 use layers::Layers;
 pub use listener::CA_PATH;
 use listener::ClientConnection;
-pub use net::front::MEMBER_PORT;
+pub use net::front::{ClientCas, MEMBER_PORT};
 
 /// What the server needs beside its replica.
 #[derive(Debug)]

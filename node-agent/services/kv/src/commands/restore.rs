@@ -35,8 +35,18 @@ struct Versions<'a> {
     is_leased: bool,
 }
 
-pub(super) async fn run(client: &Client, keys: operator_api::config::GroupKeys, args: &CopyArgs) -> anyhow::Result<()> {
-    let part = Part::read(&args.from, keys, args.names.clone(), cli::backup::scratch()?.path()).await?;
+pub(super) async fn run(
+    client: &Client,
+    keys: operator_api::config::GroupKeys,
+    args: &CopyArgs,
+) -> anyhow::Result<()> {
+    let part = Part::read(
+        &args.from,
+        keys,
+        args.names.clone(),
+        cli::backup::scratch()?.path(),
+    )
+    .await?;
     let mut keys = list(client, args)
         .await
         .context("listing the keys; nothing was changed")?;

@@ -154,8 +154,17 @@ impl HttpServer {
                 }
                 std::future::pending().await
             };
+            let needs_tls = self
+                .controls
+                .settings
+                .borrow()
+                .declared
+                .http
+                .iter()
+                .all(|http| http.passwords_need_tls);
             let web = Arc::new(self);
             let handler = ConnectionHandler {
+                refuses_passwords: needs_tls && certificate.is_none(),
                 web: web.clone(),
                 certificate,
                 until: until.clone(),
@@ -302,6 +311,8 @@ fn log_change(alarm: Option<&str>) {
 struct ConnectionHandler {
     web: Arc<HttpServer>,
     certificate: Option<Certificate>,
+    /// Whether passwords count only on loopback.
+    refuses_passwords: bool,
     until: Shutdown,
 }
 
@@ -395,7 +406,9 @@ impl ConnectionHandler {
                 connection.write_all(head.as_bytes()).await?;
                 return close_lingering(connection).await;
             }
-            let (response, file, is_read) = if is_full {
+            let refuses_password = self.refuses_passwords && !client.ip().is_loopback();
+            request.credentials.take_if(|_| refuses_password);
+            let (mut response, file, is_read) = if is_full {
                 let text =
                     "this member has reached its connection limit (http.connectionsMax): try another member";
                 (HttpResponse::text(Status::Unavailable, text), None, false)
@@ -407,6 +420,11 @@ impl ConnectionHandler {
                 let (response, file) = self.web.respond(&request, client.ip(), &[]).await;
                 (response, file, !request.has_body())
             };
+            // A challenge would make the client send its password.
+            if refuses_password && response.status == Status::Unauthorized {
+                let why = "this file needs a password, which needs HTTPS: set http.tls, or http.passwordsNeedTls to false";
+                response = HttpResponse::text(Status::Forbidden, why);
+            }
             if let (Status::Unauthorized, Some(sent)) = (response.status, &request.credentials) {
                 base::audit::failed_login(&sent.user, &client.ip().to_canonical().to_string());
             }

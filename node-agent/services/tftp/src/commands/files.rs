@@ -278,7 +278,7 @@ async fn store(
     leader: &Leader,
     file: &Path,
     name: &str,
-    terms: (Option<&'static str>, bool, Option<std::net::IpAddr>),
+    terms: (Option<&'static str>, bool, Option<IpAddr>),
 ) -> anyhow::Result<StoredFile> {
     let reading = || format!("reading {}", file.display());
     let metadata = fs::metadata(file).with_context(reading)?;

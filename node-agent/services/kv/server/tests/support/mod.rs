@@ -609,7 +609,7 @@ impl Group {
             quota_bytes: self.quota_bytes,
             entry: kv_server::server::Entry::Open,
             admin: None,
-            client_cas: client_ca.map(|file| net::front::ClientCas::load(file.into(), None).unwrap()),
+            client_cas: client_ca.map(|file| kv_server::server::ClientCas::load(file.into(), None).unwrap()),
             tokens: tokens.map(|file| kv_server::server::load_tokens(file.into()).unwrap()),
         }
     }

@@ -185,7 +185,7 @@ async fn import_file(
             return Ok(FileOutcome::Unseen(name.to_owned()));
         }
     }
-    let error = match super::store(leader, &file.source, name, (source, is_forced)).await {
+    let error = match super::store(leader, &file.source, name, (source, is_forced, None)).await {
         Ok(stored) => return Ok(FileOutcome::Stored(stored.file.size, stored.warnings)),
         Err(error) => error,
     };

@@ -32,7 +32,13 @@ pub(super) struct RestoreArgs {
 
 pub(super) async fn run(leader: &Leader, args: &RestoreArgs) -> anyhow::Result<()> {
     let (copy, dir) = (&args.copy, cli::backup::scratch()?);
-    let part = Part::read(&copy.from, backup::keys_of(leader).await.unwrap_or_default(), copy.names.clone(), dir.path()).await?;
+    let part = Part::read(
+        &copy.from,
+        backup::keys_of(leader).await.unwrap_or_default(),
+        copy.names.clone(),
+        dir.path(),
+    )
+    .await?;
     let plan = plan(leader, copy, &part).await?;
     ensure!(
         !plan.is_empty() || archived_files(&part)?.next().is_some(),
