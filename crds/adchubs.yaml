@@ -230,8 +230,13 @@ spec:
                   archive:
                     description: 'Where backups are stored. Groups may share a bucket or volume: each gets its own folder.'
                     properties:
+                      encryption:
+                        description: States that an archive has no key.
+                        enum:
+                        - None
+                        type: string
                       encryptionSecretRef:
-                        description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from `openssl rand -hex 32`. The backups cannot be restored without this key. Default: no encryption.'
+                        description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from `openssl rand -hex 32`. The backups cannot be restored without this key. Required, unless `encryption` is `None`.'
                         properties:
                           key:
                             description: The entry's key, if it is not the usual one.
@@ -343,6 +348,8 @@ spec:
                       rule: (self.type == 'S3') == has(self.s3)
                     - message: '`persistentVolumeClaim` must be set with type ''PersistentVolumeClaim'', and may not be set otherwise'
                       rule: (self.type == 'PersistentVolumeClaim') == has(self.persistentVolumeClaim)
+                    - message: '`encryption: None` contradicts `encryptionSecretRef`'
+                      rule: '!has(self.encryption) || !has(self.encryptionSecretRef)'
                   continuous:
                     description: 'Streams every change to the archive, for point-in-time recovery. `{}` turns it on. An archive on a volume must be `ReadWriteMany`. Default: off.'
                     properties:

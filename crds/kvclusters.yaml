@@ -51,6 +51,12 @@ spec:
           spec:
             description: The desired state of a key-value store.
             properties:
+              access:
+                description: Whether a store admits clients without TLS and without a credential.
+                enum:
+                - Closed
+                - Open
+                type: string
               backup:
                 description: Scheduled backups, and the archive for all backups of the group.
                 properties:
@@ -60,8 +66,13 @@ spec:
                   archive:
                     description: 'Where backups are stored. Groups may share a bucket or volume: each gets its own folder.'
                     properties:
+                      encryption:
+                        description: States that an archive has no key.
+                        enum:
+                        - None
+                        type: string
                       encryptionSecretRef:
-                        description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from `openssl rand -hex 32`. The backups cannot be restored without this key. Default: no encryption.'
+                        description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from `openssl rand -hex 32`. The backups cannot be restored without this key. Required, unless `encryption` is `None`.'
                         properties:
                           key:
                             description: The entry's key, if it is not the usual one.
@@ -173,6 +184,8 @@ spec:
                       rule: (self.type == 'S3') == has(self.s3)
                     - message: '`persistentVolumeClaim` must be set with type ''PersistentVolumeClaim'', and may not be set otherwise'
                       rule: (self.type == 'PersistentVolumeClaim') == has(self.persistentVolumeClaim)
+                    - message: '`encryption: None` contradicts `encryptionSecretRef`'
+                      rule: '!has(self.encryption) || !has(self.encryptionSecretRef)'
                   continuous:
                     description: 'Streams every change to the archive, for point-in-time recovery. `{}` turns it on. An archive on a volume must be `ReadWriteMany`. Default: off.'
                     properties:
@@ -492,7 +505,7 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               clientTls:
-                description: 'TLS for clients, instead of plain TCP. With `{}`, the operator issues the certificate. Default: plain TCP.'
+                description: 'TLS for clients, instead of plain TCP. With `{}`, the operator issues the certificate. Default: `{}`, but plain TCP in an open store.'
                 properties:
                   alternativeNames:
                     description: Further DNS names or IP addresses for the certificate that the operator issues, at most 16, such as those of a load balancer.
@@ -1474,7 +1487,7 @@ spec:
                 - message: '`tls.secretRef` must be set with mode ''Secret'', and may not be set otherwise'
                   rule: (self.mode == 'Secret') == has(self.secretRef)
               tokens:
-                description: Token authentication and authorization. With `{}`, only `KvUser` resources have access. If unset, every client that reaches the store has full access.
+                description: Token authentication and authorization. With `{}`, only `KvUser` resources have access. If unset in an open store, every client has full access.
                 properties:
                   allowedGrants:
                     description: 'The most that a `KvUser` may get, 1 to 32 entries. Each of its grants must lie within one of these. Default: any grant.'

@@ -36,7 +36,7 @@ spec:
             description: An application's rights in a `KvCluster`. The operator writes its endpoints, CA and credentials into a Secret of the same name. Deleting the resource revokes them.
             properties:
               cluster:
-                description: The `KvCluster` of this namespace. It must have `tokens`. Immutable.
+                description: The `KvCluster` of this namespace. It must be closed, or have `tokens`. Immutable.
                 properties:
                   name:
                     description: The object's name.

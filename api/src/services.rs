@@ -223,6 +223,12 @@ impl ServiceSettings {
         }
     }
 
+    /// Whether this is a store whose other options require TLS and a credential, whatever `access` says.
+    #[must_use]
+    pub fn is_closed_by_files(&self) -> bool {
+        self.store().is_some_and(|store| store.tls.is_some() && (store.tokens_file.is_some() || store.client_ca_file.is_some()))
+    }
+
     /// The options of a store; `None` for any other service.
     #[must_use]
     pub const fn store(&self) -> Option<&KvSettings> {

@@ -243,12 +243,6 @@ impl KvSettings {
         self.tls.as_ref()
     }
 
-    /// Whether the other options require TLS and a credential, whatever `access` says.
-    #[must_use]
-    pub const fn is_closed_by_files(&self) -> bool {
-        self.tls.is_some() && (self.tokens_file.is_some() || self.client_ca_file.is_some())
-    }
-
     /// Validates the options. The error names the field and its allowed values.
     pub fn validate(&self) -> Result<(), String> {
         if self.client_ca_file.is_some() && self.tls.is_none() {

@@ -12,7 +12,7 @@ groups:
           description: No leader serves clients, or it cannot store changes. Run `quorate-agent status` for the cause.
       - alert: QuorateGroupDegraded
         expr: >-
-          max by (job, service, reason) (quorate_group_findings{reason!~"FilesDiffer|ChangeOnTrial|OlderCache|NoBackup"}
+          max by (job, service, reason) (quorate_group_findings{reason!~"FilesDiffer|ChangeOnTrial|OlderCache|OpenStore|NoBackup"}
           and on (job, instance) quorate_group_health{health="degraded"} == 1) > 0
         for: 5m
         labels: {severity: warning}

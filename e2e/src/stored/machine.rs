@@ -308,7 +308,7 @@ fn check_profiles() -> anyhow::Result<()> {
         .lines()
         .find_map(|line| line.strip_prefix("kernel ")?.split(' ').nth(2));
     ensure!(boot_file(&format!("profiles/linux/{}", kernel.context("no kernel")?))? == "kernel");
-    let private = |options: &[&str]| crate::curl("http://127.0.0.1/private").args(options).on(1);
+    let private = |options: &[&str]| curl("http://127.0.0.1/private").args(options).on(1);
     ensure!(private(&["--user", &format!("phone:{PASSWORD}")]).text()? == "undionly.kpxe");
     ensure!(private(&[]).response()?.0 == 401);
     Ok(())

@@ -88,7 +88,7 @@ const ARROWS: &str = "
     kv-core: kv-api replication;
     kv-server: etcd-api kv-api kv-core net operator-api replication;
     kv-client: kv-api + kv-core kv-server operator-api replication;
-    kv: admin-client backup cli etcd-api keys kv-client kv-core kv-server member operator-api replication;
+    kv: admin-client backup cli etcd-api keys kv-client kv-core kv-server member net operator-api replication;
     tftp-core: replication;
     tftp-server: net operator-api replication tftp-core;
     tftp: admin-client backup cli member net operator-api replication tftp-core tftp-server;

@@ -301,7 +301,7 @@ fn volume_that_lists_only_field_names_holds_a_resource_without_them() {
         let group = validate(&resource, &Settings::default()).unwrap();
         Lost::since(("tokens", None), &group, None).len()
     };
-    assert_eq!(lost(json!({"image": "agent"})), 1);
+    assert_eq!(lost(json!({"image": "agent", "access": "Open"})), 1);
     assert_eq!(lost(json!({"image": "agent", "tokens": {}})), 0);
 }
 

@@ -60,8 +60,13 @@ spec:
                   archive:
                     description: 'Where backups are stored. Groups may share a bucket or volume: each gets its own folder.'
                     properties:
+                      encryption:
+                        description: States that an archive has no key.
+                        enum:
+                        - None
+                        type: string
                       encryptionSecretRef:
-                        description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from `openssl rand -hex 32`. The backups cannot be restored without this key. Default: no encryption.'
+                        description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from `openssl rand -hex 32`. The backups cannot be restored without this key. Required, unless `encryption` is `None`.'
                         properties:
                           key:
                             description: The entry's key, if it is not the usual one.
@@ -173,6 +178,8 @@ spec:
                       rule: (self.type == 'S3') == has(self.s3)
                     - message: '`persistentVolumeClaim` must be set with type ''PersistentVolumeClaim'', and may not be set otherwise'
                       rule: (self.type == 'PersistentVolumeClaim') == has(self.persistentVolumeClaim)
+                    - message: '`encryption: None` contradicts `encryptionSecretRef`'
+                      rule: '!has(self.encryption) || !has(self.encryptionSecretRef)'
                   continuous:
                     description: 'Streams every change to the archive, for point-in-time recovery. `{}` turns it on. An archive on a volume must be `ReadWriteMany`. Default: off.'
                     properties:
@@ -522,6 +529,9 @@ spec:
                   listDirectories:
                     default: false
                     description: 'Whether a request for a directory returns a listing of its files. Default: false.'
+                    type: boolean
+                  passwordsNeedTls:
+                    description: 'Whether a password is taken only over HTTPS. Default: true.'
                     type: boolean
                   port:
                     description: 'Port of the Services. Default: 80, or 443 with `tls`.'
@@ -1754,6 +1764,9 @@ spec:
                       maxLength: 200
                       pattern: ^([^/\s]\S*)?$
                       type: string
+                    public:
+                      description: Let all clients read these uploads, and edge caches fetch them. By default only the address that sent a file may read it.
+                      type: boolean
                     writeOnly:
                       description: 'Make files with this prefix write-only: clients cannot read or list them, and edge caches do not fetch them. Reading them requires the group''s token.'
                       type: boolean

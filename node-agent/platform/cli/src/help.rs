@@ -9,7 +9,7 @@ const FIRST: [(&str, &[&str]); 2] = [
     ("Commands that start a group", &["local", "run"]),
     (
         "Commands for any group",
-        &["status", "config", "members", "tokens", "accept-secret"],
+        &["status", "config", "members", "tokens", "login", "accept-secret"],
     ),
 ];
 const LAST: (&str, &[&str]) = (

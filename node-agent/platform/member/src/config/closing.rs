@@ -89,17 +89,14 @@ impl LiveConfig {
         self.0.keeps_open && is_closed_by_default(&self.own()) && self.node().group_format() < FORMAT
     }
 
-    /// Whether the store is open although nobody has said so.
+    /// Whether the store is open although no option says so.
     pub fn is_open_by_inheritance(&self) -> bool {
         let (version, effective) = (self.in_force().1, self.effective());
         let own = &effective.config;
         is_closed_by_default(own)
             && version.keeps_open
             && version.stated_access(own).is_none()
-            && own
-                .service
-                .store()
-                .is_some_and(|store| !store.is_closed_by_files())
+            && !own.service.is_closed_by_files()
     }
 }
 

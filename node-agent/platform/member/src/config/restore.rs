@@ -6,7 +6,7 @@ use keys::{Keys, Label, Unreadable};
 use operator_api::MemberConfig;
 use operator_api::config::group::{CLIENT_CRL, GroupConfig};
 use operator_api::config::read_rules::ReadRules;
-use operator_api::config::{Deployment, KvSettings, StoreAccess};
+use operator_api::config::{Deployment, StoreAccess};
 use parking_lot::Mutex;
 use replication::{ConfigHistory, ConfigVersion, ExportTo};
 use tokio::time::Instant;
@@ -169,7 +169,7 @@ fn append(
 
 /// Fails unless the options say who may use a store whose data comes from an etcd without users.
 fn expect_stated_access(present: &GroupConfig, own: &MemberConfig) -> Result<(), String> {
-    if present.access().is_some() || own.service.store().is_some_and(KvSettings::is_closed_by_files) {
+    if present.access().is_some() || own.service.is_closed_by_files() {
         return Ok(());
     }
     Err("the snapshot has no users, so its clients have no credential: set the option `access` to `open`, or to \

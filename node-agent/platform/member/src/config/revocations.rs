@@ -57,7 +57,7 @@ impl Revoked {
 
 fn digests(config: &GroupConfig) -> BTreeSet<String> {
     let mut entries = entries(config, TOKENS);
-    // The operator makes these anew, and leaves one out while its grants are not allowed.
+    // The operator makes these again, and leaves one out while its grants are not allowed.
     let is_of_operator = |entry: &Value| {
         entry["name"]
             .as_str()

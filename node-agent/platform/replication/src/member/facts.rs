@@ -45,7 +45,7 @@ pub(crate) async fn keep_facts(member: Arc<Member>, running: Running) {
     }
 }
 
-/// Returns once the log has [`FORMAT_FLOOR`], and commits that if this member leads. No leader serves before.
+/// Returns once the log has [`FORMAT_FLOOR`], and commits at least that if this member leads. No leader serves before.
 async fn reach_floor(member: &Member, running: &Running) {
     let mut metrics = running.raft.metrics();
     loop {
@@ -55,8 +55,13 @@ async fn reach_floor(member: &Member, running: &Running) {
         }
         if leads && !member.eligibility.is_witness() {
             member.settle_as_leader(running);
+            // A new group has the newest format before it serves.
+            let format = match is_cache(running.identity.group_id) {
+                true => FORMAT_FLOOR,
+                false => running.next_format(),
+            };
             // Like Raft's own first entry of a term, this one reserves no space: a full disk must not end all reads.
-            if let Some(facts) = member.clock(|clock, now| clock.new_facts(now, FORMAT_FLOOR))
+            if let Some(facts) = member.clock(|clock, now| clock.new_facts(now, format))
                 && let Err(error) = running.raft.client_write(codec::facts_proposal(&facts)).await
             {
                 debug!(%error, "cannot commit the group's format; retrying");

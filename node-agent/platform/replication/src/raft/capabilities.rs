@@ -169,7 +169,7 @@ mod tests {
         let (leader, follower) = (member(1, Timing::Lan), member(2, Timing::Lan));
         assert_eq!(leader.read_response(2, &response(&follower)), LOG_FORMAT);
         assert_eq!(leader.read_response(3, &MetadataMap::new()), 0);
-        assert_eq!(leader.formats(), "1=15,2=15,3=0");
+        assert_eq!(leader.formats(), format!("1={LOG_FORMAT},2={LOG_FORMAT},3=0"));
         assert_eq!(
             [1..=2, 1..=3].map(|ids| leader.common_format(ids)),
             [LOG_FORMAT, 0]

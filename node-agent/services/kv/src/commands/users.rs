@@ -150,7 +150,7 @@ impl Add {
     }
 }
 
-/// etcd's users count only once `root` exists and has enabled them. It gets no password, so nobody can log in as it.
+/// etcd's users count only once `root` exists and has enabled them. It gets no password, so no client can log in as it.
 async fn enable_users(store: &Store, users: &[String]) -> anyhow::Result<()> {
     if !users.iter().any(|name| name == ROOT) {
         call(
