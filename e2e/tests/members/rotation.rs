@@ -70,8 +70,8 @@ fn rotate(
             return Ok(Err(error));
         }
         for &number in numbers {
-            let url = format!("http://{}/v1/keys", machines.admin_address(number)?);
-            let response = curl(url).token(&token).text()?;
+            let url = format!("https://{}/v1/keys", machines.admin_address(number)?);
+            let response = curl(url).args(["--insecure"]).token(&token).text()?;
             ensure!(response.contains("not this group's token"), "{response}");
         }
         Ok(client())

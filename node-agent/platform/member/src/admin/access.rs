@@ -94,9 +94,7 @@ pub(super) async fn authenticate(admin: &Admin, parts: &Parts) -> Outcome<Option
     })?;
     if !admin.takes_credentials(parts) {
         base::audit::failed_login("an admin token", &client(parts).to_string());
-        return Err(forbidden(
-            "the token is not this group's token, or was sent without TLS: use https://",
-        ));
+        return Err(forbidden("a token needs TLS, except on loopback: use https://"));
     }
     // Compare in constant time, so that timing does not reveal a correct prefix.
     if tokens.iter().any(|token| carried.ct_eq(token.as_bytes()).into()) {
