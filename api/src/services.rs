@@ -226,7 +226,9 @@ impl ServiceSettings {
     /// Whether this is a store whose other options require TLS and a credential, whatever `access` says.
     #[must_use]
     pub fn is_closed_by_files(&self) -> bool {
-        self.store().is_some_and(|store| store.tls.is_some() && (store.tokens_file.is_some() || store.client_ca_file.is_some()))
+        self.store().is_some_and(|store| {
+            store.tls.is_some() && (store.tokens_file.is_some() || store.client_ca_file.is_some())
+        })
     }
 
     /// The options of a store; `None` for any other service.

@@ -186,21 +186,23 @@ impl<'a> Rack<'a> {
     }
 
     /// A client that may write each [`item`].
+    fn client(&self) -> anyhow::Result<ServiceClient> {
+        let client = self.machines.at(self.admin()).client()?;
+        Ok(client.with_password(self.history.token()))
+    }
+
     fn writer(&self) -> anyhow::Result<ServiceClient> {
-        let client = self
-            .machines
-            .at(self.admin())
-            .client()?
-            .with_password(self.history.token());
+        let client = self.client()?;
         Ok(match self.campaign.service {
             ServiceKind::Tftp => client.over_http(HTTP_PORT),
             _ => client,
         })
     }
 
+    /// Writes as the administrator, because neither an edge cache nor a restored group on loopback serves this host's uploads.
     fn write(&self, name: &str) -> anyhow::Result<()> {
         eventually_slowly("a write is acknowledged", DEADLINE, || {
-            self.writer()?.write(name, PASSWORD)
+            self.client()?.write(name, PASSWORD)
         })
     }
 

@@ -112,7 +112,7 @@ fn encrypted_archive_is_tried_with_its_key_only() -> anyhow::Result<()> {
     let trial = format!("restore --archive {} --trial", archive.display());
     let tried = old.cli(&format!("{trial} {key}"))?;
     assert!(tried.contains("a temporary group was restored from it, served"));
-    old.cli_refuses(&trial, "it is encrypted")?;
+    old.cli_refuses(&trial, "--archive-key")?;
     let mut grep = std::process::Command::new("grep");
     let found = grep.args(["-r", "that many could"]).arg(&archive).output()?;
     assert!(found.stdout.is_empty());

@@ -28,6 +28,23 @@ fn etcdctl(environment: &str, words: &str) -> anyhow::Result<String> {
     e2e::process::run(shell, None)
 }
 
+/// Logs in with the variables in `environment`, and reads a key over the HTTP API, which edge caches have too.
+fn read_as(environment: &str, address: &str, key: &str) -> anyhow::Result<String> {
+    let variable = |name| {
+        let (_, rest) = environment
+            .split_once(&format!("ETCDCTL_{name}='"))
+            .unwrap_or_default();
+        rest.split('\'').next().unwrap_or_default()
+    };
+    let request =
+        |path: &str| curl(format!("https://{address}/{path}")).args(["--cacert", variable("CACERT")]);
+    let login = json!({"name": variable("USER"), "password": variable("PASSWORD")});
+    let said = request("v3/auth/authenticate").post(&login.to_string()).text()?;
+    let said: serde_json::Value = serde_json::from_str(&said)?;
+    let token = said["token"].as_str().unwrap_or_default();
+    request(&format!("v1/kv/{key}?raw")).token(token).text()
+}
+
 #[test]
 fn new_store_admits_only_its_users_over_tls_also_at_an_edge_cache() -> anyhow::Result<()> {
     by_default().virtual_ip().cache().on_machines(|machines| {
@@ -36,9 +53,12 @@ fn new_store_admits_only_its_users_over_tls_also_at_an_edge_cache() -> anyhow::R
         ensure!(etcdctl(&user, "get app/password")?.contains("hunter2"));
         ensure!(etcdctl(&user, "put other x").is_err());
         ensure!(add_user(machines, "app").is_err(), "the user was replaced");
+        etcdctl(&user, "put app/colour red")?;
         for address in ["10.0.0.100:2390", "10.0.0.2:2391", "10.0.0.4:2391"] {
-            let at = format!("{user}\nETCDCTL_ENDPOINTS=https://{address}");
-            eventually(address, DEADLINE, || etcdctl(&at, "put app/colour red"))?;
+            eventually(address, DEADLINE, || {
+                ensure!(read_as(&user, address, "app/colour")? == "red");
+                Ok(())
+            })?;
             for (scheme, status) in [("http", 403), ("https", 401)] {
                 let read = curl(format!("{scheme}://{address}/v1/kv/app/password")).args(["--insecure"]);
                 let response = read.response()?;

@@ -132,7 +132,9 @@ fn certificates_are_accepted_or_logged_and_monitoring_needs_none() -> anyhow::Re
     check_open_connection(&group, place.path())?;
     // A revocation list that cannot be used makes the group degraded.
     fs::write(file("revoked.der"), "no list")?;
-    group.await_cli("status --check", 4, "revoked.der").map(drop)
+    group
+        .await_cli("status --check", 4, "a revocation list is invalid")
+        .map(drop)
 }
 
 /// Newly applied host names also refuse the requests of a connection that is already open.

@@ -65,19 +65,26 @@ fn read(file: &Path) -> anyhow::Result<Value> {
     Ok(serde_json::from_slice(&fs::read(file)?)?)
 }
 
-/// The changelog's step for an edge cache that lacks its store's client CA or revocation lists.
+/// The changelog's step for an edge cache without `tls`, whose store requires certificates.
 fn protect_cache_like_members(disk: &Path) -> anyhow::Result<()> {
     let (member, path) = (read(&disk.join("seeds.json"))?, disk.join("seeds-cache.json"));
     let mut cache = read(&path)?;
-    if member["service"]["clientCaFile"].is_null() {
-        return Ok(());
-    }
-    for option in ["tls", "clientCaFile", "clientCrlFile"] {
-        if let Some(value) = member["service"].get(option) {
-            cache["service"][option] = value.clone();
-        }
+    if !member["service"]["clientCaFile"].is_null() {
+        cache["service"]["tls"] = member["service"]["tls"].clone();
     }
     Ok(fs::write(path, cache.to_string())?)
+}
+
+/// The upgrade step of the changelog for a file of `config apply`, in which these options had no place.
+fn name_client_cas(disk: &Path) -> anyhow::Result<()> {
+    let (member, path) = (read(&disk.join("seeds.json"))?, disk.join("group.json"));
+    let mut group = read(&path)?;
+    for option in ["clientCaFile", "clientCrlFile"] {
+        if !member["service"][option].is_null() {
+            group["service"][option] = "@stored".into();
+        }
+    }
+    Ok(fs::write(path, group.to_string())?)
 }
 
 #[test]
@@ -86,6 +93,7 @@ fn files_with_seeds_start_a_group_with_the_same_options() -> anyhow::Result<()> 
         let _member = start(machines, 1, "seeds.json")?;
         machines.leader(&[1], 1)?;
         // `group.json` is what the release's own `config show` printed at this point.
+        name_client_cas(&machines.disk(1))?;
         for file in ["/var/lib/quorate/seeds.json", "/var/lib/quorate/group.json"] {
             machines.cli(&format!("config apply {file}"))?;
             let shown: Value = serde_json::from_str(&machines.cli("config show")?)?;

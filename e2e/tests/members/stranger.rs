@@ -14,6 +14,20 @@ const MARKER: &str = "5ec2e7";
 /// The member, the witness and the edge cache.
 const MACHINES: [usize; 3] = [1, 3, 4];
 
+/// As in etcd, its response has the status 200, and holds the refusal.
+const WATCH: &str = "/v3/watch";
+
+/// A valid request for all keys, or for a change.
+fn body_for(path: &str) -> serde_json::Value {
+    match path {
+        WATCH => json!({"create_request": {"key": "AA==", "range_end": "AA==", "start_revision": 1}}),
+        "/v3/kv/range" | "/v3/kv/deleterange" => json!({"key": "AA==", "range_end": "AA=="}),
+        "/v3/kv/put" => json!({"key": "AA=="}),
+        "/v3/auth/user/add" => json!({"name": "root", "password": "long-enough"}),
+        _ => json!({}),
+    }
+}
+
 /// Sends each request over HTTP and HTTPS. Fails if a response has the marker, or a change is accepted.
 fn try_paths(port: u16, machines: &[usize], paths: &[(&str, String)]) -> anyhow::Result<()> {
     for (host, scheme) in machines
@@ -26,13 +40,21 @@ fn try_paths(port: u16, machines: &[usize], paths: &[(&str, String)]) -> anyhow:
             let request = if *method == "GET" {
                 request
             } else {
-                request.post("{}")
+                request.post(&body_for(path).to_string())
             };
-            // A closed port tells nothing.
-            let (status, body) = request.response().unwrap_or_default();
-            ensure!(!body.contains(MARKER), "{request:?}: {body}");
+            let (status, body) = match request.response() {
+                // curl's timeout: a stream that stays open may have sent something.
+                Err(error) if format!("{error:#}").contains("(28)") => return Err(error),
+                // A closed port tells nothing.
+                response => response.unwrap_or_default(),
+            };
+            // etcd's gateway encodes what it returns, so the marker would not show.
             ensure!(
-                *method == "GET" || !(200..300).contains(&status),
+                !body.contains(MARKER) && !body.contains("create_revision"),
+                "{request:?}: {body}"
+            );
+            ensure!(
+                *method == "GET" || path == WATCH || !(200..300).contains(&status),
                 "{request:?}: {status}"
             );
         }
@@ -67,7 +89,7 @@ fn try_archive(machines: &Machines, to_file: bool) -> anyhow::Result<()> {
         machines.scratch().join(format!("backup-{to_file}")),
         machines.secret_file()?,
     );
-    let named = format!("{} {}", if to_file { "" } else { "--archive" }, place.display());
+    let named = format!("{}{}", if to_file { "" } else { "--archive " }, place.display());
     let (_, said) = machines.cli_outcome(&format!("backup --service {} {named}", machines.service()))?;
     ensure!(said.contains("keep a copy of the secret"), "{said}");
     let found = Command::new("grep").args(["-rla", MARKER]).arg(&place).output()?;

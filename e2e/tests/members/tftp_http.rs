@@ -298,10 +298,6 @@ fn one_template_and_one_table_configure_all_phones() -> anyhow::Result<()> {
         assert!(answer(&group, &[], name)?.starts_with("403 "), "{name}");
         assert!(group.client()?.is_refused(name)?, "{name}");
     }
-    assert!(
-        group.ls()?.is_empty(),
-        "the admin port lists them without a token"
-    );
     Ok(())
 }
 

@@ -227,6 +227,24 @@ mod tests {
     }
 
     #[test]
+    fn new_archive_is_refused_unless_it_names_a_key_or_none() {
+        let settings = crate::validate::Settings {
+            agent_image: Some("agent".to_owned()),
+            ..Default::default()
+        };
+        for (field, value, is_valid) in [
+            ("encryption", Value::Null, false),
+            ("encryption", json!("None"), true),
+            ("encryptionSecretRef", json!({"name": "key"}), true),
+        ] {
+            let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "x"}, field: value});
+            let admitted =
+                crate::validate::admit(&store(&json!({"backup": {"archive": archive}})), &settings);
+            assert_eq!(admitted.is_ok(), is_valid, "{archive}");
+        }
+    }
+
+    #[test]
     fn new_store_is_closed_and_a_recorded_one_is_held_exactly_if_that_changes_its_clients() {
         let with_ca = json!({"clientCaSecretRef": {"name": "ca"}});
         for tls in [Value::Null, json!({}), with_ca] {

@@ -115,7 +115,8 @@ impl Stored<'_> {
     }
 
     fn admin_as(&self, token: &str, path: &str) -> Curl {
-        curl(format!("http://{HOST}:{}/v1/{path}", self.1.local_admin_port())).token(token)
+        let url = format!("https://{HOST}:{}/v1/{path}", self.1.local_admin_port());
+        curl(url).args(["--insecure"]).token(token)
     }
 
     /// A request with the admin token, which must succeed.

@@ -112,14 +112,17 @@ fn restore_without_the_former_secret_keeps_the_access_rules() -> anyhow::Result<
     on_three(refusing("^keys/"), |machines| {
         machines.put(1, "public", b"public")?;
         machines.put(1, "keys/a", b"secret")?;
-        machines.run(1, &["backup", "--service", "tftp", "--archive", ARCHIVE])?;
-        machines.run(1, &["restore", "--archive", ARCHIVE, "--trial"])?;
+        // The default key would be lost with the secret.
+        machines.write_file(1, "archive-key", "key".repeat(16))?;
+        let key = "--archive-key=/var/lib/quorate/archive-key";
+        machines.run(1, &["backup", "--service", "tftp", "--archive", ARCHIVE, key])?;
+        machines.run(1, &["restore", "--archive", ARCHIVE, key, "--trial"])?;
         machines.kill_all(ALL);
         // The second round has another secret.
         for _ in 0..2 {
             fs::remove_dir_all(machines.data(1))?;
             machines.configure(1, &refusing("^key/").members(1).file(1))?;
-            machines.start_with(1, &["--archive", ARCHIVE, "--restore-without-config"])?;
+            machines.start_with(1, &["--archive", ARCHIVE, key, "--restore-without-config"])?;
             machines.await_served(1, "public", b"public")?;
             ensure!(machines.serves(1, "keys/a", b"secret").is_err());
             machines.kill(1);
