@@ -137,7 +137,7 @@ impl Lapse {
                 current,
                 next,
                 NAMES,
-                &["pattern", "from", "to", "refuse", "users"],
+                &["pattern", "from", "to", "refuse", "users", "template.tables"],
             ));
         }
         // Without its prefix, a source's files get names that the rules may not cover.
@@ -152,9 +152,15 @@ impl Lapse {
     /// options cannot tell that from absence.
     #[must_use]
     pub fn is_stated_in(&self, written: &Value) -> bool {
-        let value = written.pointer(&format!("/{}", self.field.replace('.', "/")));
-        !self.is_partial && !value.is_none_or(is_blank)
+        !self.is_partial && has_value(written, &self.field)
     }
+}
+
+/// Whether the field at a `path` with dots is there, and is not blank.
+fn has_value(document: &Value, path: &str) -> bool {
+    !document
+        .pointer(&format!("/{}", path.replace('.', "/")))
+        .is_none_or(is_blank)
 }
 
 fn is_blank(value: &Value) -> bool {
@@ -180,7 +186,7 @@ fn of_rules(current: &GroupConfig, next: &GroupConfig, option: &str, fields: &[&
             !is_in(next, former) && (option == UPLOADS || former[key] == rule[key] || is_blank(&rule[key]))
         };
         let lost = current.items(option).filter(is_former).map(|former| {
-            let is_lost = |field: &&&str| !is_blank(&former[**field]) && is_blank(&rule[**field]);
+            let is_lost = |field: &&&str| has_value(former, field) && !has_value(rule, field);
             Vec::from_iter(fields.iter().filter(is_lost))
         });
         for field in lost.min_by_key(Vec::len).into_iter().flatten() {
@@ -211,7 +217,22 @@ mod tests {
             json!({"pattern": "p", "users": ["u"]}),
         );
         let uploads = json!([{"prefix": "a/", "from": ["10.0.0.0/8"]}]);
+        let phone = |template: Value| json!({"pattern": "p", "to": ["p.j2"], "template": template});
+        let with_table = phone(json!({"tables": ["phones.csv"]}));
         for (option, before, after, expected) in [
+            (NAMES, json!([rewrite, with_table]), json!([rewrite]), Some(NAMES)),
+            (
+                NAMES,
+                json!([phone(json!({}))]),
+                json!([phone(Value::Null)]),
+                Some(NAMES),
+            ),
+            (
+                NAMES,
+                json!([with_table]),
+                json!([phone(json!({}))]),
+                Some("service.names.0.template.tables"),
+            ),
             (NAMES, json!([rewrite, password]), json!([rewrite]), Some(NAMES)),
             (NAMES, json!([password]), json!([{"pattern": "p.*"}]), Some(NAMES)),
             (

@@ -58,11 +58,10 @@ impl ReadRules {
         })
     }
 
-    /// Whether an item of `names` or `uploads` keeps some client from some file, or from a template's source.
+    /// Whether an item of `names` or `uploads` keeps some client from some file, or from a template's source and tables.
     #[must_use]
     pub fn restricts(rule: &Value) -> bool {
-        let hides_source = !rule["template"].is_null() && rule["to"].is_null();
-        hides_source
+        !rule["template"].is_null()
             || rule["refuse"] == true
             || rule["writeOnly"] == true
             || !rule["users"].is_null()
