@@ -17,7 +17,6 @@ use crate::config::client_cas;
 use crate::config::closing::is_closed_by_default;
 use crate::config::effective::{Effective, Part, read_own_files};
 use crate::config::effects::{closing_options, restricts_access};
-use crate::config::revocations::Revoked;
 use crate::config::version::Version;
 
 /// The name of the only member of a test restore.
@@ -86,16 +85,20 @@ pub(super) fn restore(
         Version::open(&keys, &newest.bytes)
     });
     // Every backup of a closed store has its configuration.
-    let (was_open, revoked) = match &opened {
-        Ok(version) => (version.keeps_open, version.revoked.clone()),
-        Err(_) => (!keys::has_config(&newest.bytes), Revoked::default()),
-    };
+    let was_open = opened
+        .as_ref()
+        .map_or(!keys::has_config(&newest.bytes), |version| version.keeps_open);
+    // These belong to the clients' credentials, so they stay even if the options are dropped.
+    let (revoked, authority) = opened
+        .as_ref()
+        .map(|version| (version.revoked.clone(), version.authority.clone()))
+        .unwrap_or_default();
     let needs_access = label.required.remove(StoreAccess::OPTION) && is_closed_by_default(own);
     match opened {
         Ok(version) => (label, kept) = (completed(label, &version), restores_config.then_some(version)),
         Err(why) if restores_config && keys::has_config(&newest.bytes) => {
             return Err(format!(
-                "the backup holds the group's configuration, but {why}: use the former group's secret, or add \
+                "the backup holds the group's configuration, but {why}: give the members the former group's secret, or add \
                  --restore-without-config"
             ));
         }
@@ -133,7 +136,7 @@ pub(super) fn restore(
         .as_ref()
         .map_or_else(Vec::new, |_| history.versions().to_vec());
     let (mut next, mut former_rules) = (kept.unwrap_or(blank), label.former_rules);
-    next.revoked = revoked;
+    (next.revoked, next.authority) = (revoked, authority);
     next.keeps_open |= was_open && present.access().is_none();
     former_rules.extend(label.rules);
     ReadRules::retain_distinct(&mut former_rules, &present);
