@@ -67,6 +67,12 @@ fn new_store_admits_only_its_users_over_tls_also_at_an_edge_cache() -> anyhow::R
         }
         ensure!(machines.at(4).cli("kv get app/colour")? == "red");
 
+        let renewed = add_user(machines, "app --replace")?;
+        etcdctl(&renewed, "put app/colour red")?;
+        ensure!(
+            etcdctl(&renewed, "put other x").is_err(),
+            "a new password has added rights"
+        );
         let reader = add_user(machines, "app --replace --read-only")?;
         ensure!(
             etcdctl(&user, "get app/colour").is_err(),
@@ -79,7 +85,19 @@ fn new_store_admits_only_its_users_over_tls_also_at_an_edge_cache() -> anyhow::R
         machines.cli("kv user rm app")?;
         ensure!(etcdctl(&reader, "get app/colour").is_err());
 
-        etcdctl(&add_user(machines, "ops --root")?, "auth disable")?;
+        let root = add_user(machines, "ops --root")?;
+        ensure!(
+            etcdctl(&root, "auth disable").is_err(),
+            "all users are locked out"
+        );
+        ensure!(etcdctl(&root, "get app/colour")?.contains("red"));
+        machines.cli_refuses("kv user rm root", "invalid auth management")?;
+        let (admin, token) = (machines.admin_address(1)?, machines.data(1).join("keys/token"));
+        let listed = machines.cli(&format!(
+            "kv --admin {admin} --token-file {} user ls --json",
+            token.display()
+        ))?;
+        ensure!(listed.trim() == r#"["ops","root"]"#, "{listed}");
         let read = curl("https://10.0.0.100:2390/v1/kv/app/password").args(["--insecure"]);
         ensure!(read.response()?.0 == 401, "a client has opened the store");
         Ok(())
@@ -93,12 +111,14 @@ fn restored_store_is_closed_and_keeps_its_ca_and_users() -> anyhow::Result<()> {
         etcdctl(&user, "put colour red")?;
         let backup = machines.scratch().join("backup").display().to_string();
         machines.cli(&format!("backup {backup}"))?;
-        machines.kill(1);
-        std::fs::remove_dir_all(machines.data(1))?;
-        machines.start_with(1, &["--restore", &backup])?;
-        machines.await_whole()?;
-        ensure!(etcdctl(&user, "get colour")?.contains("red"));
-        ensure!(curl("http://10.0.0.1:2391/v1/kv/colour").response()?.0 == 403);
+        for flags in [&[][..], &["--restore-without-config"]] {
+            machines.kill(1);
+            std::fs::remove_dir_all(machines.data(1))?;
+            machines.start_with(1, &[&["--restore", &backup], flags].concat())?;
+            machines.await_whole()?;
+            ensure!(etcdctl(&user, "get colour")?.contains("red"));
+            ensure!(curl("http://10.0.0.1:2391/v1/kv/colour").response()?.0 == 403);
+        }
         Ok(())
     })
 }

@@ -164,8 +164,7 @@ impl Monitor {
             ))
         }));
         if self.0.observed.config.is_open_by_inheritance() {
-            findings
-                .push(Reason::OpenStore.finding("the store requires neither TLS nor a credential by itself"));
+            findings.push(Reason::OpenStore.finding("the store is open as before: state its `access`"));
         }
         if self.0.observed.config.own().deployment() != Deployment::Local && self.backups().are_missing() {
             findings.push(Reason::NoBackup.finding("the group has never been backed up"));

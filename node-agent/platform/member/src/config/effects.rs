@@ -69,9 +69,10 @@ pub fn effects(
         effects.push("refuses all clients without a certificate".to_owned());
     }
     match next.access().filter(|_| next.access() != current.access()) {
-        Some(StoreAccess::Open) => {
-            effects.push("requires neither TLS nor a credential, unless other options or users do".to_owned())
-        }
+        Some(StoreAccess::Open) => effects.push(
+            "turns the store's own TLS off, and requires no credential unless other options or users do"
+                .to_owned(),
+        ),
         None if current.access() != Some(StoreAccess::Open) || next.access().is_some() => {}
         Some(StoreAccess::Closed) | None => {
             effects.push("refuses all clients without TLS or a credential".to_owned())

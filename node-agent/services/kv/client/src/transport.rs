@@ -203,12 +203,23 @@ pub(crate) async fn answer(response: Response<Incoming>) -> SendResult {
                 error: Some(error), ..
             }),
         ) => SendResult::Refused(status, error),
-        // The response comes from a proxy, or from a server that is not the store.
         _ => SendResult::Refused(
             status,
-            format!("the response has status {status} and does not come from a Quorate key-value store"),
+            // Any other response comes from a proxy, or from a server that is not the store.
+            gateway_error(&body).unwrap_or_else(|| {
+                format!("the response has status {status} and does not come from a Quorate key-value store")
+            }),
         ),
     }
+}
+
+/// The message in an error of etcd's JSON gateway.
+fn gateway_error(body: &[u8]) -> Option<String> {
+    let error: serde_json::Value = serde_json::from_slice(body).ok()?;
+    error["code"]
+        .as_u64()
+        .and(error["message"].as_str())
+        .map(str::to_owned)
 }
 
 /// For mTLS, `own` has the paths of the client's certificate chain and private key.

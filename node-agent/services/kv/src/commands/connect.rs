@@ -62,6 +62,8 @@ pub(super) async fn connect(args: &Args) -> anyhow::Result<Store> {
     let admin_token = args
         .target
         .own_token(ServiceKind::Kv)
+        // Without the store's own CA, only the admin token could verify a member.
+        .or_else(|| options.token.clone().filter(|_| access["ownCa"] == true))
         .filter(|_| is_guarded && !names_tls);
     let client = match (admin_token, args.cert_file.as_ref().zip(args.key_file.as_ref())) {
         (Some(token), _) => {

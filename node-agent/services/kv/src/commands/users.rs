@@ -1,5 +1,6 @@
 //! `quorate-agent kv user`: the users of etcd's Auth API, each with a role of its own.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use kv_core::etcd::{End, Span};
 use kv_server::server::CA_PATH;
 use serde_json::{Value, json};
 
+use super::Args;
 use super::connect::Store;
 
 /// Limits each request, which may hash a password.
@@ -36,12 +38,7 @@ pub(super) struct Add {
     /// The user's name.
     name: String,
     /// Permit only the keys with this prefix; by default all keys. May be repeated.
-    #[arg(
-        long = "prefix",
-        value_name = "PREFIX",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long = "prefix", value_name = "PREFIX")]
     prefixes: Vec<String>,
     /// Permit only reading and watching.
     #[arg(long)]
@@ -49,7 +46,7 @@ pub(super) struct Add {
     /// Permit everything, also snapshots and changes of users.
     #[arg(long, conflicts_with_all = ["prefixes", "read_only"])]
     root: bool,
-    /// Replace a user that exists. Its former password and permissions end.
+    /// Give a user that exists a new password. Its permissions stay, unless you name others.
     #[arg(long)]
     replace: bool,
     /// Where to save the certificate of the CA that the store has made.
@@ -57,10 +54,19 @@ pub(super) struct Add {
     save_ca: PathBuf,
 }
 
-pub(super) async fn run(store: &Store, command: &Command) -> anyhow::Result<()> {
+pub(super) async fn run(store: &Store, command: &Command, args: &Args) -> anyhow::Result<()> {
     let users = names(store, "user").await?;
     let lines = match command {
-        Command::Add(add) => add.run(store, &users).await?,
+        Command::Add(add) => {
+            let variables = add.run(store, &users, args.ca_file.as_deref()).await?;
+            let export =
+                |(name, value): (&&str, &String)| format!("export {name}='{}'", value.replace('\'', r"'\''"));
+            match args.json {
+                true => vec![json!(variables).to_string()],
+                false => variables.iter().map(export).collect(),
+            }
+        }
+        Command::Ls if args.json => vec![json!(users).to_string()],
         Command::Ls => users.iter().map(|name| base::printable(name)).collect(),
         Command::Rm { name } => {
             ensure!(users.contains(name), "there is no user {}", base::printable(name));
@@ -75,8 +81,13 @@ pub(super) async fn run(store: &Store, command: &Command) -> anyhow::Result<()> 
 }
 
 impl Add {
-    /// Returns the lines for a shell. `users` are those that exist.
-    async fn run(&self, store: &Store, users: &[String]) -> anyhow::Result<Vec<String>> {
+    /// Returns the variables of the environment. `users` are those that exist.
+    async fn run(
+        &self,
+        store: &Store,
+        users: &[String],
+        ca_file: Option<&Path>,
+    ) -> anyhow::Result<BTreeMap<&'static str, String>> {
         let (name, exists) = (&self.name, users.contains(&self.name));
         // etcdctl splits `NAME:PASSWORD` at the colon.
         ensure!(
@@ -90,33 +101,39 @@ impl Add {
         );
         ensure!(
             call(store, "status", json!({})).await?["enabled"] == true,
-            "this store admits clients without a password, and its first user would lock them out: use `etcdctl auth enable`"
+            "this store admits clients without a password, and its first user would lock them out: create the users with \
+             etcdctl, give each client its password, and then run `etcdctl auth enable`"
         );
-        let ca = match store.has_own_ca {
-            true => Some(save_ca(store, &self.save_ca).await?),
-            false => None,
+        let ca_file = match (ca_file, store.has_own_ca) {
+            (None, true) => Some(save_ca(store, &self.save_ca).await.map(|()| &*self.save_ca)?),
+            (named, _) => named,
         };
         enable_users(store, users).await?;
-        remove_role(store, name).await?;
-        if exists {
-            call(store, "user/delete", json!({"name": name})).await?;
+        let password = format!("{:032x}", rand::random::<u128>());
+        let login = json!({"name": name, "password": password});
+        if exists && self.prefixes.is_empty() && !self.read_only && !self.root {
+            call(store, "user/changepw", login).await?;
+        } else {
+            if exists {
+                call(store, "user/delete", json!({"name": name})).await?;
+            }
+            remove_role(store, name).await?;
+            let role = self.role(store).await?;
+            call(store, "user/add", login).await?;
+            call(store, "user/grant", json!({"user": name, "role": role})).await?;
         }
-        let (role, password) = (
-            self.role(store).await?,
-            format!("{:032x}", rand::random::<u128>()),
-        );
-        call(store, "user/add", json!({"name": name, "password": password})).await?;
-        call(store, "user/grant", json!({"user": name, "role": role})).await?;
-        let urls = Vec::from_iter(store.urls.iter().cloned()).join(",");
-        let variables = [
-            ("ENDPOINTS", urls),
-            ("USER", name.clone()),
-            ("PASSWORD", password),
-        ];
-        let variables = variables.into_iter().chain(ca.map(|file| ("CACERT", file)));
-        let line =
-            |(name, value): (_, String)| format!("export ETCDCTL_{name}='{}'", value.replace('\'', r"'\''"));
-        Ok(variables.map(line).collect())
+        let mut variables = BTreeMap::from([
+            (
+                "ETCDCTL_ENDPOINTS",
+                Vec::from_iter(store.urls.iter().cloned()).join(","),
+            ),
+            ("ETCDCTL_USER", name.clone()),
+            ("ETCDCTL_PASSWORD", password),
+        ]);
+        if let Some(file) = ca_file {
+            variables.insert("ETCDCTL_CACERT", std::path::absolute(file)?.display().to_string());
+        }
+        Ok(variables)
     }
 
     /// Creates the user's role, and returns its name.
@@ -126,7 +143,8 @@ impl Add {
         }
         let role = role_of(&self.name);
         call(store, "role/add", json!({"name": role})).await?;
-        for prefix in &self.prefixes {
+        let all = self.prefixes.is_empty().then(String::new);
+        for prefix in self.prefixes.iter().chain(&all) {
             let span = Span::of_prefix(prefix.as_bytes());
             // etcd writes both "from the first key" and "to the last" as a zero byte.
             let key: &[u8] = if prefix.is_empty() {
@@ -176,8 +194,7 @@ async fn remove_role(store: &Store, user: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the file's absolute path.
-async fn save_ca(store: &Store, file: &Path) -> anyhow::Result<String> {
+async fn save_ca(store: &Store, file: &Path) -> anyhow::Result<()> {
     let ca = post(store, CA_PATH, "").await?;
     match std::fs::read(file) {
         Ok(found) => ensure!(
@@ -189,7 +206,7 @@ async fn save_ca(store: &Store, file: &Path) -> anyhow::Result<String> {
             std::fs::write(file, ca).with_context(|| format!("writing {}; see --save-ca", file.display()))?
         }
     }
-    Ok(std::path::absolute(file)?.display().to_string())
+    Ok(())
 }
 
 /// Lists each `user` or each `role`.

@@ -36,15 +36,9 @@ impl Auth for EtcdService {
         request: Request<AuthDisableRequest>,
     ) -> Result<Response<AuthDisableResponse>, Status> {
         let (admin, _) = administrator(self, request)?;
-        if has_tokens(self)
-            && !self
-                .handles
-                .users
-                .current(admin.caller.deadline)
-                .await
-                .map_err(status)?
-                .is_enabled
-        {
+        let users = self.handles.users.current(admin.caller.deadline);
+        // Without any token, the store would stay closed, and no client could enable its users again.
+        if has_tokens(self) && (names(self).is_empty() || !users.await.map_err(status)?.is_enabled) {
             return Err(Status::failed_precondition(
                 "the configuration requires authentication: remove tokensFile and set `access: open` to open the store",
             ));

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::requests::access::expiring::Signer;
-use crate::requests::access::{Authenticator, TokenDigest};
+use crate::requests::access::{Authenticator, TokenDigest, Tokens};
 use crate::requests::consensus::batcher::Batcher;
 use crate::requests::consensus::leader::{LeaderClient, wait_before_retry};
 use crate::requests::deadline::{Deadline, reached};
@@ -211,6 +211,9 @@ impl Users {
         }
         match self.login_user(&name, password, deadline).await {
             Err(UserError::Disabled) if in_file.is_none() => Err(UserError::Disabled),
+            Err(UserError::Disabled) if self.authenticator.tokens(Tokens::count) == Some(0) => Err(UserError::Unusable(
+                "this store is closed, and its users are not enabled: `quorate-agent kv user add NAME` enables them".to_owned(),
+            )),
             Err(UserError::Disabled | UserError::WrongPassword) => {
                 base::audit::failed_login(&name, &from);
                 Err(UserError::WrongPassword)
