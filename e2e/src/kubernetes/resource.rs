@@ -25,7 +25,9 @@ pub fn manifest(kind: &str, name: &str, spec: &Value) -> String {
     let mut spec = spec.clone();
     if let Some(fields) = spec.as_object_mut().filter(|_| kind == "KvCluster") {
         // Most tests are not about access. The others state it, or set it to null.
-        fields.entry("access").or_insert("Open".into());
+        if fields.entry("access").or_insert("Open".into()).is_null() {
+            fields.remove("access");
+        }
     }
     serde_json::json!({"apiVersion": "quorate.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec}).to_string()
 }

@@ -170,7 +170,8 @@ fn deleted_namespace_comes_back_from_backups_that_were_taken_by_themselves() {
     let broken = backed_up("KvCluster", "broken", &in_bucket(&s3, "none"), None);
     old.apply(&broken).unwrap();
     let sample = SAMPLE.replace("https://minio.example:9000", &s3_endpoint(&s3));
-    old.apply(&sample).unwrap();
+    old.apply(&sample.replace("{name: backup-key}", "{name: key}"))
+        .unwrap();
     let (boot, _settings, chat) = groups(&old, &in_bucket(&s3, "backups"), None);
     boot.put("kernel", &kernel).unwrap();
     chat.moderate(&["ban", "bob", "spam"], None).unwrap();

@@ -107,8 +107,11 @@ fn spec_that_drops_its_longer_retention_is_held_until_it_states_the_default() ->
 fn backup_that_is_stuck_or_has_a_foreign_job_is_reported_and_blocks_no_other() -> anyhow::Result<()> {
     ClusterTest::shared("stuck").run(|space, _operator| {
         space.apply(ARCHIVE)?;
-        let typo =
-            store(|spec| spec["backup"]["archive"]["encryptionSecretRef"] = json!({"name": "mistyped"}));
+        let typo = store(|spec| {
+            let archive = &mut spec["backup"]["archive"];
+            archive.as_object_mut().unwrap().remove("encryption");
+            archive["encryptionSecretRef"] = json!({"name": "mistyped"});
+        });
         space.apply(&typo)?;
         run_foreign_job(space, "before-upgrade");
         let message = await_backed_up(space, "BackupStuck");

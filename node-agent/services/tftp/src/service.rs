@@ -92,13 +92,7 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     );
     let upkeep = keep_boot_records(&files, &replica, is_cache);
     let reconfigure = settings::reconfigure(updates, files.clone(), sources.updates(), replica.health());
-    let serving = Box::pin(async {
-        tokio::select! {
-            ended = async { tokio::try_join!(serve(service), web).map(drop) } => ended,
-            never = sources.run() => match never {},
-            never = upkeep => match never {},
-        }
-    });
+    let serving = Box::pin(serve_until_stopped(serve(service), web, sources, upkeep));
     let counted = admin.clone();
     let started = Started {
         contents: Some(Arc::new(contents::Contents(files, replica.clone()))),
@@ -115,6 +109,20 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     match cache {
         Some(cache) => cache::beside(cache, started, registry),
         None => Ok(started),
+    }
+}
+
+/// Runs both servers until they end, and the background work beside them.
+async fn serve_until_stopped(
+    tftp: impl Future<Output = Result<(), ServeError>>,
+    web: impl Future<Output = Result<(), ServeError>>,
+    sources: Sources,
+    upkeep: impl Future<Output = Infallible>,
+) -> Result<(), ServeError> {
+    tokio::select! {
+        ended = async { tokio::try_join!(tftp, web).map(drop) } => ended,
+        never = sources.run() => match never {},
+        never = upkeep => match never {},
     }
 }
 

@@ -9,7 +9,7 @@ use super::*;
 use crate::transport::dial::Lane;
 use crate::transport::peers::Peers;
 use crate::transport::proto;
-use crate::{FORMAT_FLOOR, Seeds, below_floor};
+use crate::{FORMAT_FLOOR, LOG_FORMAT, Seeds, below_floor};
 
 /// The format in the log of a group's only member, at the moment when it begins to lead.
 async fn format_at_first_lead(group: &Group) -> u32 {
@@ -21,17 +21,17 @@ async fn format_at_first_lead(group: &Group) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_group_restored_group_and_edge_cache_have_the_floor_before_they_serve() {
+async fn new_and_restored_groups_have_the_newest_format_and_edge_caches_the_floor_before_they_serve() {
     let mut group = Group::new();
     group.start(0).await;
     let node = &group.members[&0].node;
     node.initialize(group.group_id).await.unwrap();
-    assert_eq!(format_at_first_lead(&group).await, FORMAT_FLOOR);
+    assert_eq!(format_at_first_lead(&group).await, LOG_FORMAT);
 
     let mut new = restored(&backup(node, "ledger", 0).await);
     new.start(0).await;
     new.members[&0].node.initialize(new.group_id).await.unwrap();
-    assert_eq!(format_at_first_lead(&new).await, FORMAT_FLOOR);
+    assert_eq!(format_at_first_lead(&new).await, LOG_FORMAT);
 
     let (mut cache, seeds) = (
         Group::new(),
