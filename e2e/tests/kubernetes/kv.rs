@@ -109,7 +109,8 @@ fn bare_store_admits_only_its_first_user_and_an_open_one_is_held_until_it_states
         let admin = admin_client::endpoints::ALL
             .iter()
             .map(|route| format!("http://store-0.store-members:{ADMIN_PORT}{}", route.path));
-        let reads = ["store:2390", "store-read:2391"].map(|host| format!("https://{host}/v1/kv?prefix="));
+        let reads =
+            ["store:2390", "store-0.store-members:2391"].map(|host| format!("https://{host}/v1/kv?prefix="));
         let urls = Vec::from_iter(admin.chain(reads));
         let mut line = vec!["curl", "-sSkg", "-m", "20"];
         line.extend(urls.iter().map(String::as_str));
