@@ -1,7 +1,7 @@
 //! Sends the resource's options, and the files that they name, to the group's leader, once its pods are ready for them.
 
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
-use kube::{Api, Client};
+use kube::{Api, Client, ResourceExt as _};
 use operator_api::ServiceKind;
 use operator_api::admin::config::ApplyConfig;
 use operator_api::config::Lapse;
@@ -13,6 +13,7 @@ use crate::kinds::{Group, StoredFile, WEB_PORT_NAME};
 use crate::lapses::Lost;
 use crate::members::{AdminEndpoint, StepError};
 use crate::memory::ResourceState;
+use crate::names::{TOKENS_OPTION, default_user};
 use crate::plan::{self, Observed};
 use crate::status::events;
 use crate::validate::{Validated, hash, restrictions};
@@ -153,13 +154,21 @@ impl<K: Group> GroupReconciler<'_, K> {
             Ok(_) | Err(admin_client::ClientError::Refused { .. }) => return Ok(None),
             Err(error) => return Err(Apply::Config(StepError::new(&leader.name, error))),
         };
+        // Only a store without the field `tokens` gets this user, so its tokens are a default that `access` takes away.
+        let first_user = plan::kv_users::token_name(&default_user(&self.resource.name_any()));
+        let tokens = current.files.get(TOKENS_OPTION);
+        let has_default_tokens = tokens.is_some_and(|text| text.contains(&format!("\"{first_user}\"")));
         for lapse in Lapse::between(&current, config)
             .into_iter()
             .filter(|lapse| lapse.opens)
         {
             let stored = crate::accepted::stored::<K>(&shared.client, self.resource.meta()).await;
+            let stored = stored.unwrap_or_default();
+            if lapse.field == TOKENS_OPTION && has_default_tokens && stored["spec"]["access"] == "Open" {
+                continue;
+            }
             let option = Vec::from_iter(lapse.field.split('.').take(2)).join(".");
-            if let Some(why) = Lost::from(lapse).why_held(&stored.unwrap_or_default()) {
+            if let Some(why) = Lost::from(lapse).why_held(&stored) {
                 config.copy(&option, &current);
                 held = Some(why);
             }
