@@ -15,6 +15,7 @@ use std::time::SystemTime;
 use bytes::BytesMut;
 use http::message::{Body, Decoder, Framing, HttpResponse, Media, Parsed, Request, parse};
 use libfuzzer_sys::fuzz_target;
+use tftp_core::state::{ContentHash, FileVersion};
 
 /// The body, and the number of bytes after it if it is complete; `None` if it is malformed.
 fn body(framing: Framing, sent: &[u8], chunk: usize) -> Option<(Vec<u8>, Option<usize>)> {
@@ -29,8 +30,9 @@ fn body(framing: Framing, sent: &[u8], chunk: usize) -> Option<(Vec<u8>, Option<
 }
 
 fn check_responses(request: &Request, size: u64) {
-    let file = state::FileVersion {
-        content: "ab",
+    let file = FileVersion {
+        content: ContentHash([0xab; 32]),
+        version: 1,
         size,
         modified_unix_ms: 784_111_777_000,
     };
