@@ -1,6 +1,8 @@
 //! What a change loses by *absence*: through a field that is dropped, emptied or null. A slip of a template or of the
 //! indentation does that as easily as an administrator, so absence alone opens nothing. Pure.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::StoreAccess;
@@ -137,7 +139,7 @@ impl Lapse {
                 current,
                 next,
                 NAMES,
-                &["pattern", "from", "to", "refuse", "users", "template.tables"],
+                &["pattern", "from", "to", "refuse", "users"],
             ));
         }
         // Without its prefix, a source's files get names that the rules may not cover.
@@ -152,15 +154,9 @@ impl Lapse {
     /// options cannot tell that from absence.
     #[must_use]
     pub fn is_stated_in(&self, written: &Value) -> bool {
-        !self.is_partial && has_value(written, &self.field)
+        let value = written.pointer(&format!("/{}", self.field.replace('.', "/")));
+        !self.is_partial && !value.is_none_or(is_blank)
     }
-}
-
-/// Whether the field at a `path` with dots is there, and is not blank.
-fn has_value(document: &Value, path: &str) -> bool {
-    !document
-        .pointer(&format!("/{}", path.replace('.', "/")))
-        .is_none_or(is_blank)
 }
 
 fn is_blank(value: &Value) -> bool {
@@ -171,7 +167,7 @@ fn is_blank(value: &Value) -> bool {
 }
 
 /// The rules of the list `option` that stay, but lose one of their `fields`. The first of these identifies a rule. Without
-/// such a rule, a list that has fewer access rules than before lapses as a whole.
+/// such a rule, a list that has fewer access rules than before, or lacks a former table, lapses as a whole.
 fn of_rules(current: &GroupConfig, next: &GroupConfig, option: &str, fields: &[&str]) -> Vec<Lapse> {
     let is_in = |config: &GroupConfig, rule: &Value| config.items(option).any(|other| other == rule);
     let (key, mut lapses) = (fields[0], Vec::new());
@@ -186,7 +182,7 @@ fn of_rules(current: &GroupConfig, next: &GroupConfig, option: &str, fields: &[&
             !is_in(next, former) && (option == UPLOADS || former[key] == rule[key] || is_blank(&rule[key]))
         };
         let lost = current.items(option).filter(is_former).map(|former| {
-            let is_lost = |field: &&&str| has_value(former, field) && !has_value(rule, field);
+            let is_lost = |field: &&&str| !is_blank(&former[**field]) && is_blank(&rule[**field]);
             Vec::from_iter(fields.iter().filter(is_lost))
         });
         for field in lost.min_by_key(Vec::len).into_iter().flatten() {
@@ -195,13 +191,22 @@ fn of_rules(current: &GroupConfig, next: &GroupConfig, option: &str, fields: &[&
     }
     let restricts = |rule: &&Value| ReadRules::restricts(rule);
     let [before, after] = [current, next].map(|config| config.items(option).filter(restricts).count());
-    if lapses.is_empty() && after < before && next.options.contains_key(option) {
+    // A table is hidden only while a rule names it.
+    let loses_table = !tables(current, option).is_subset(&tables(next, option));
+    if lapses.is_empty() && (after < before || loses_table) && next.options.contains_key(option) {
         lapses.push(Lapse {
             is_partial: true,
             ..Lapse::new(option, EFFECT, true)
         });
     }
     lapses
+}
+
+fn tables<'a>(config: &'a GroupConfig, option: &'a str) -> BTreeSet<&'a str> {
+    let lists = config
+        .items(option)
+        .filter_map(|rule| rule["template"]["tables"].as_array());
+    lists.flatten().filter_map(Value::as_str).collect()
 }
 
 #[cfg(test)]
@@ -211,28 +216,37 @@ mod tests {
     use super::*;
 
     #[test]
+    fn rule_that_stops_hiding_a_template_or_a_table_has_a_lapse() {
+        let config = |template: Value| {
+            let mut config = GroupConfig::default();
+            let rule = json!({"pattern": "p", "to": ["p.j2"], "template": template});
+            config.options.insert(NAMES.to_owned(), json!([rule]));
+            config
+        };
+        let with = |tables: &[&str]| json!({"tables": tables});
+        for (before, after, has_lapse) in [
+            (with(&[]), Value::Null, true),
+            (with(&["a.csv"]), with(&[]), true),
+            (with(&["a.csv"]), with(&["b.csv"]), true),
+            (with(&["a.csv"]), with(&["b.csv", "a.csv"]), false),
+        ] {
+            let lapses = Lapse::between(&config(before.clone()), &config(after.clone()));
+            assert_eq!(
+                lapses.iter().any(|lapse| lapse.opens),
+                has_lapse,
+                "{before} to {after}"
+            );
+        }
+    }
+
+    #[test]
     fn list_that_loses_a_restriction_has_a_lapse_and_one_that_replaces_it_has_none() {
         let (rewrite, password) = (
             json!({"pattern": "a", "to": ["b"]}),
             json!({"pattern": "p", "users": ["u"]}),
         );
         let uploads = json!([{"prefix": "a/", "from": ["10.0.0.0/8"]}]);
-        let phone = |template: Value| json!({"pattern": "p", "to": ["p.j2"], "template": template});
-        let with_table = phone(json!({"tables": ["phones.csv"]}));
         for (option, before, after, expected) in [
-            (NAMES, json!([rewrite, with_table]), json!([rewrite]), Some(NAMES)),
-            (
-                NAMES,
-                json!([phone(json!({}))]),
-                json!([phone(Value::Null)]),
-                Some(NAMES),
-            ),
-            (
-                NAMES,
-                json!([with_table]),
-                json!([phone(json!({}))]),
-                Some("service.names.0.template.tables"),
-            ),
             (NAMES, json!([rewrite, password]), json!([rewrite]), Some(NAMES)),
             (NAMES, json!([password]), json!([{"pattern": "p.*"}]), Some(NAMES)),
             (
