@@ -73,7 +73,8 @@ fn new_store_admits_only_its_users_over_tls_also_at_an_edge_cache() -> anyhow::R
             etcdctl(&renewed, "put other x").is_err(),
             "a new password has added rights"
         );
-        let reader = add_user(machines, "app --replace --read-only")?;
+        machines.cli_refuses("kv user add app --replace --read-only", "--prefix")?;
+        let reader = add_user(machines, "app --replace --read-only --prefix app/")?;
         ensure!(
             etcdctl(&user, "get app/colour").is_err(),
             "the former password works"

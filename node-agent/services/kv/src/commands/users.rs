@@ -100,6 +100,10 @@ impl Add {
             base::printable(name)
         );
         ensure!(
+            !(exists && self.read_only && self.prefixes.is_empty()),
+            "--read-only replaces the user's prefixes too: name them with --prefix, or all keys with --prefix ''"
+        );
+        ensure!(
             call(store, "status", json!({})).await?["enabled"] == true,
             "this store admits clients without a password, and its first user would lock them out: create the users with \
              etcdctl, give each client its password, and then run `etcdctl auth enable`"

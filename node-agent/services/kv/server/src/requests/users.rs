@@ -211,9 +211,11 @@ impl Users {
         }
         match self.login_user(&name, password, deadline).await {
             Err(UserError::Disabled) if in_file.is_none() => Err(UserError::Disabled),
-            Err(UserError::Disabled) if self.authenticator.tokens(Tokens::count) == Some(0) => Err(UserError::Unusable(
-                "this store is closed, and its users are not enabled: `quorate-agent kv user add NAME` enables them".to_owned(),
-            )),
+            Err(UserError::Disabled) if self.authenticator.tokens(Tokens::count) == Some(0) => {
+                base::audit::failed_login(&name, &from);
+                let why = "this store is closed, and its users are not enabled: `quorate-agent kv user add NAME` enables them";
+                Err(UserError::Unusable(why.to_owned()))
+            }
             Err(UserError::Disabled | UserError::WrongPassword) => {
                 base::audit::failed_login(&name, &from);
                 Err(UserError::WrongPassword)
