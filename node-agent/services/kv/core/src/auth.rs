@@ -179,17 +179,10 @@ impl Auth {
         roles.filter_map(|role| self.roles.get(role)).flatten()
     }
 
-    /// Whether a user has a right. Several permissions may together cover a span.
+    /// Whether a user has a right.
     #[must_use]
     pub fn permits(&self, user: &str, need: Need<'_>) -> bool {
-        let without = |excluded| self.permissions(user).filter(move |one| one.access != excluded);
-        self.is_root(user)
-            || match need {
-                Need::Read(span) => covers(without(Access::Write), span),
-                Need::Write(span) => covers(without(Access::Read), span),
-                Need::WriteSomewhere => without(Access::Read).next().is_some(),
-                Need::Admin => false,
-            }
+        self.is_root(user) || permits(self.permissions(user), need)
     }
 
     /// Whether a change asks for what already holds. etcd takes no revision for those, but a log entry would.
@@ -358,6 +351,17 @@ fn replace<K: Ord, V>(all: &mut BTreeMap<K, V>, before: &BTreeMap<K, V>, after: 
         all.remove(key);
     }
     all.extend(after);
+}
+
+/// Whether the permissions of a user or a token give a right. Several may together cover a span.
+pub fn permits<'a>(permissions: impl Iterator<Item = &'a Permission>, need: Need<'_>) -> bool {
+    let without = |excluded| permissions.filter(move |one| one.access != excluded);
+    match need {
+        Need::Read(span) => covers(without(Access::Write), span),
+        Need::Write(span) => covers(without(Access::Read), span),
+        Need::WriteSomewhere => without(Access::Read).next().is_some(),
+        Need::Admin => false,
+    }
 }
 
 /// Whether the permissions together contain every key of the span.

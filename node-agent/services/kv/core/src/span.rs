@@ -64,17 +64,6 @@ impl Span {
         }
     }
 
-    /// Whether every key of the span starts with `prefix`.
-    #[must_use]
-    pub fn is_within(&self, prefix: &[u8]) -> bool {
-        self.key.starts_with(prefix)
-            && match (&self.end, after_prefix(prefix)) {
-                (End::Here, _) | (_, None) => true,
-                (End::Before(end), Some(after)) => **end <= *after,
-                (End::Nowhere, Some(_)) => false,
-            }
-    }
-
     /// Size of the first key and the end key in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let end = match &self.end {

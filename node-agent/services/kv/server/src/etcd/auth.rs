@@ -225,7 +225,7 @@ impl Auth for EtcdService {
         let rules = self
             .handles
             .authenticator
-            .tokens(|tokens| tokens.rules(name))
+            .tokens(|tokens| tokens.role(name))
             .unwrap_or_default();
         let permissions = match auth.roles.get(name) {
             Some(_) if name == ROOT => vec![auth::Permission {
@@ -234,7 +234,7 @@ impl Auth for EtcdService {
             }],
             Some(permissions) => permissions.clone(),
             None if rules.is_empty() => return Err(Error::RoleNotFound.into()),
-            None => rules.into_iter().map(of_rule).collect(),
+            None => rules.into_iter().map(as_in_etcd).collect(),
         };
         Ok(Response::new(AuthRoleGetResponse {
             header: Some(self.header_now()),
@@ -389,18 +389,10 @@ fn with_names<'a>(service: &EtcdService, stored: impl Iterator<Item = &'a Arc<st
     all.into_iter().collect()
 }
 
-/// A rule of the tokens file as a permission.
-fn of_rule((level, prefix): (Level, Arc<str>)) -> auth::Permission {
-    let mut span = Span::of_prefix(prefix.as_bytes());
-    if prefix.is_empty() {
-        span.key = "\0".into();
-    }
-    let access = if level == Level::Read {
-        Access::Read
-    } else {
-        Access::ReadWrite
-    };
-    auth::Permission { span, access }
+/// etcd writes the first of all keys as a zero byte.
+fn as_in_etcd(mut permission: auth::Permission) -> auth::Permission {
+    permission.span.key = permission.span.key.max("\0".into());
+    permission
 }
 
 /// Converts and validates a permission.

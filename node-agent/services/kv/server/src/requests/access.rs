@@ -11,11 +11,11 @@
 mod authenticator;
 mod entry;
 pub(crate) mod expiring;
+mod rights;
 mod table;
 mod tokens;
 mod users;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use authenticator::{Authenticator, ETCD_TOKEN, PROTOCOLS, TokenUse, ended_by, load_tokens};
@@ -23,9 +23,10 @@ pub use entry::{AdminTokens, Channel, Entry};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use kv_api::{ApiResponse, Operation, Refusal, Row, Value};
-use kv_core::auth::{Auth, Need};
+use kv_core::auth::{Access, Auth, Need};
 use kv_core::etcd::{End, Span, Txn};
 use kv_core::{Change, KvState, Owner, Transaction};
+use rights::Rights;
 use serde::{Deserialize, Serialize};
 pub use table::{Credential, TokenDigest, TokenTable};
 pub use tokens::Tokens;
@@ -109,7 +110,7 @@ impl Authorization {
 /// The rights of an authenticated client.
 #[derive(Debug, Clone)]
 pub struct Grant {
-    granted: Option<TokenRights>,
+    granted: Option<Rights>,
     /// The client's credential, kept to look its rights up again when the tokens change.
     credential: Option<Credential>,
     /// Set at an edge cache that does not know its group's tokens. A member must then authorize and execute the
@@ -121,42 +122,6 @@ pub struct Grant {
     authorization: Option<Authorization>,
     /// The generation of the tokens that granted these rights; `None` if no client was authenticated.
     generation: Option<u64>,
-}
-
-#[derive(Debug, Clone)]
-struct TokenRights {
-    name: String,
-    owner: Owner,
-    rules: Vec<(Level, Arc<str>)>,
-    /// For a user, the users and roles at the time of the authentication. They apply instead of `rules`.
-    users: Option<Arc<Auth>>,
-}
-
-impl TokenRights {
-    fn allows(&self, level: Level, span: &Span) -> bool {
-        let Some(users) = &self.users else {
-            let mut rules = self.rules.iter();
-            return rules.any(|(has, begins)| *has >= level && span.is_within(begins.as_bytes()));
-        };
-        let need = match level {
-            Level::Read => Need::Read(span),
-            Level::Write => Need::Write(span),
-            Level::Admin => Need::Admin,
-        };
-        users.permits(&self.name, need)
-    }
-
-    fn allows_somewhere(&self, level: Level) -> bool {
-        match &self.users {
-            Some(users) => level == Level::Read || users.permits(&self.name, Need::WriteSomewhere),
-            None => self.rules.iter().any(|(has, _)| *has >= level),
-        }
-    }
-
-    fn writable(&self) -> impl Iterator<Item = Arc<str>> {
-        let rules = self.rules.iter().filter(|(has, _)| *has >= Level::Write);
-        rules.map(|(_, prefix)| prefix.clone())
-    }
 }
 
 impl Grant {
@@ -174,12 +139,7 @@ impl Grant {
     /// enabled.
     #[must_use]
     pub fn of_member() -> Self {
-        let rights = TokenRights {
-            name: "the group".to_owned(),
-            owner: Owner::of("\0member"),
-            rules: vec![(Level::Admin, "".into())],
-            users: None,
-        };
+        let rights = Rights::of_token("the group", Owner::of("\0member"), [(Level::Admin, "")]);
         Self {
             granted: Some(rights),
             ..Self::EVERYTHING
@@ -201,12 +161,7 @@ impl Grant {
 
     /// The grant of a trusted certificate whose name is neither a user nor a token.
     fn of_guest(name: &Arc<str>) -> Self {
-        let rights = TokenRights {
-            name: name.to_string(),
-            owner: Owner::of("\0guest"),
-            rules: Vec::new(),
-            users: None,
-        };
+        let rights = Rights::of_token(name, Owner::of("\0guest"), []);
         Self {
             granted: Some(rights),
             is_guest: true,
@@ -281,19 +236,7 @@ impl Grant {
     /// The rights that both grants allow. The result keeps the token name of `self`.
     pub(crate) fn within(mut self, other: Self) -> Self {
         match (&mut self.granted, other.granted) {
-            (Some(granted), Some(other)) => {
-                let mut common = BTreeSet::new();
-                for (level, prefix) in &granted.rules {
-                    for (other_level, other_prefix) in &other.rules {
-                        if prefix.starts_with(&**other_prefix) || other_prefix.starts_with(&**prefix) {
-                            // If one prefix extends the other, both rules cover only the longer prefix, which sorts
-                            // last.
-                            common.insert((*level.min(other_level), prefix.max(other_prefix).clone()));
-                        }
-                    }
-                }
-                granted.rules = common.into_iter().collect();
-            }
+            (Some(granted), Some(other)) => granted.narrow(&other),
             (None, other) => self.granted = other,
             (Some(_), None) => {}
         }
@@ -332,28 +275,24 @@ impl Grant {
         self.credential.is_some() && self.granted.is_none()
     }
 
+    pub(crate) fn permits(&self, need: Need<'_>) -> bool {
+        self.granted.as_ref().is_none_or(|granted| granted.permits(need))
+    }
+
     /// Whether the client has `level` on all names with this prefix.
     #[must_use]
     pub fn allows(&self, level: Level, prefix: &str) -> bool {
-        self.granted
-            .as_ref()
-            .is_none_or(|granted| granted.allows(level, &Span::of_prefix(prefix.as_bytes())))
+        self.granted.is_none() || self.allows_span(level, &Span::of_prefix(prefix.as_bytes()))
     }
 
     /// Whether the client has `level` on all keys of a span.
     #[must_use]
     pub fn allows_span(&self, level: Level, span: &Span) -> bool {
-        self.granted
-            .as_ref()
-            .is_none_or(|granted| granted.allows(level, span))
-    }
-
-    /// Whether the client may write at least one key.
-    #[must_use]
-    pub fn writes_somewhere(&self) -> bool {
-        self.granted
-            .as_ref()
-            .is_none_or(|granted| granted.allows_somewhere(Level::Write))
+        self.permits(match level {
+            Level::Read => Need::Read(span),
+            Level::Write => Need::Write(span),
+            Level::Admin => Need::Admin,
+        })
     }
 
     /// Whether the client may grant leases. As in etcd every user may, but a token must be able to write a key.
@@ -361,8 +300,8 @@ impl Grant {
     pub fn uses_leases(&self) -> bool {
         self.granted
             .as_ref()
-            .is_none_or(|granted| granted.users.is_some())
-            || self.writes_somewhere()
+            .is_some_and(|granted| granted.users.is_some())
+            || self.permits(Need::WriteSomewhere)
     }
 
     /// Whether etcd 3.7 would refuse to list a lease or its keys: the client is a user, and may not read one of the keys.
@@ -374,14 +313,14 @@ impl Grant {
     /// The prefixes that the client may write.
     pub(crate) fn writable(&self) -> Vec<Arc<str>> {
         match &self.granted {
-            Some(granted) => granted.writable().collect(),
+            Some(granted) => granted.prefixes(Access::ReadWrite).map(Arc::from).collect(),
             None => vec!["".into()],
         }
     }
 
     /// Whether the client has `admin` on the empty prefix, or the store requires no tokens.
     pub fn is_administrator(&self) -> bool {
-        self.allows(Level::Admin, "")
+        self.permits(Need::Admin)
     }
 
     /// Whether the client may see a lease: it owns the lease or is an administrator.
@@ -525,13 +464,11 @@ impl Grant {
         match need(operation) {
             Requirement::On(level, name) => self.check_name(level, name),
             Requirement::Under(level, prefix) => self.check(level, prefix),
+            Requirement::Somewhere(Level::Read) => {
+                self.refuse_unless(self.granted.as_ref().is_none_or(Rights::has_any), Level::Read, "")
+            }
             Requirement::Somewhere(level) => {
-                let granted = self.granted.as_ref();
-                self.refuse_unless(
-                    granted.is_none_or(|granted| granted.allows_somewhere(level)),
-                    level,
-                    "",
-                )
+                self.refuse_unless(self.permits(Need::WriteSomewhere), level, "")
             }
         }
     }
@@ -620,22 +557,6 @@ mod tests {
         let error = app.check(Level::Write, "x\n").unwrap_err();
         assert_eq!(error.status, StatusCode::FORBIDDEN);
         assert_eq!(error.sentence, r"the token `app` may not write `x\n`");
-    }
-
-    #[test]
-    fn two_grants_together_give_what_both_allow() {
-        let app = || grant("Bearer app-0123456789abcdef").unwrap();
-        let part = || grant("Bearer part-0123456789abcde").unwrap();
-        let grants = || [app(), part(), Grant::EVERYTHING];
-        for (one, other) in grants().iter().flat_map(|one| grants().map(|other| (one, other))) {
-            let both = one.clone().within(other.clone());
-            for level in [Level::Read, Level::Write, Level::Admin] {
-                for name in ["", "app/k", "p/k", "x"] {
-                    let expected = one.allows(level, name) && other.allows(level, name);
-                    assert_eq!(both.allows(level, name), expected, "{both:?} {level:?} {name}");
-                }
-            }
-        }
     }
 
     #[test]

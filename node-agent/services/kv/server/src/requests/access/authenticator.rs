@@ -15,7 +15,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use kv_api::Refusal;
-use kv_core::auth::{Auth, Need};
+use kv_core::auth::{Access, Auth, Need};
 use kv_core::{KvState, OfflineWrite, Owner, Span};
 use net::front::{Certificate, ClientCas};
 use replication::{NodeId, Replica, ServeError};
@@ -26,8 +26,8 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use super::{
-    AdminTokens, Authorization, Channel, Credential, Entry, Grant, SCHEME, TokenDigest, TokenTable, Tokens,
-    users,
+    AdminTokens, Authorization, Channel, Credential, Entry, Grant, Rights, SCHEME, TokenDigest, TokenTable,
+    Tokens, users,
 };
 use crate::requests::peer::GroupTokens;
 use crate::requests::{LiveSettings, Upstream};
@@ -333,10 +333,10 @@ impl Authenticator {
     /// At an edge cache that knows only some of a user's permissions: a grant that leaves the decision to a member.
     pub fn for_member(&self, grant: &Grant) -> Option<Grant> {
         self.upstream.as_ref()?;
-        let mut rules = grant.granted.as_ref()?.rules.iter();
+        let mut prefixes = grant.granted.as_ref()?.prefixes(Access::Read);
         // A member knows nothing of the cache's own tokens file.
         let is_partial =
-            rules.any(|(_, prefix)| &**prefix == users::OTHER_PERMISSIONS) && self.tokens(|_| ()).is_none();
+            prefixes.any(|prefix| prefix == users::OTHER_PERMISSIONS) && self.tokens(|_| ()).is_none();
         is_partial.then(|| Grant::unverified(grant.credential()))
     }
 
@@ -376,22 +376,28 @@ impl Authenticator {
 
     /// Turns the offline writes of a member or an edge cache into no-ops if their owners may no longer write those keys.
     pub(crate) fn drop_forbidden(&self, sender: NodeId, writes: &mut [(Owner, OfflineWrite)]) {
-        let (mut writable, mut forbidden, mut unchecked) = (BTreeMap::new(), 0, 0);
-        let (table, auth) = (self.table(), self.enabled_users().unwrap_or_default());
-        // The table has only those permissions of users that are on prefixes.
-        let users = BTreeMap::from_iter(auth.users.keys().map(|name| (Owner::of_user(name), name)));
+        let (mut rights, mut forbidden, mut unchecked) = (BTreeMap::new(), 0, 0);
+        let (table, auth) = (self.tokens(|tokens| tokens.table().clone()), self.enabled_users());
+        let is_open = table.is_none() && auth.is_none();
+        let rights_of = |owner: &Owner| {
+            let users = auth.iter().flat_map(|auth| {
+                let names = auth.users.keys().filter(|name| Owner::of_user(name) == *owner);
+                names.map(|name| Rights::of_user(name, auth))
+            });
+            Vec::from_iter(
+                table
+                    .iter()
+                    .flat_map(|table| table.rights_of(*owner))
+                    .chain(users),
+            )
+        };
         for (owner, write) in writes {
-            let of_owner = || table.as_ref().map(|table| table.writable_by(*owner));
-            match writable.entry(*owner).or_insert_with(of_owner) {
-                None => {}
-                Some(_) if *owner == Grant::of_member().owner() => {}
-                Some(_) if crate::requests::legacy::is_unowned(*owner) => unchecked += 1,
-                Some(prefixes) if prefixes.iter().any(|prefix| write.key.starts_with(&**prefix)) => {}
-                Some(_)
-                    if users.get(owner).is_some_and(|name| {
-                        auth.permits(name, Need::Write(&Span::one((&*write.key).into())))
-                    }) => {}
-                Some(_) => {
+            let key = Span::one((&*write.key).into());
+            match rights.entry(*owner).or_insert_with_key(rights_of) {
+                _ if is_open || *owner == Grant::of_member().owner() => {}
+                _ if crate::requests::legacy::is_unowned(*owner) => unchecked += 1,
+                rights if rights.iter().any(|rights| rights.permits(Need::Write(&key))) => {}
+                _ => {
                     write.void();
                     forbidden += 1;
                 }

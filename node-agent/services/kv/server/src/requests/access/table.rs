@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
-use super::{Grant, Level, SCHEME, TokenRights};
+use super::{Grant, Level, Rights, SCHEME};
 
 /// The SHA-256 digest of a token. It identifies the token, but client ports do not accept it as a credential.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,27 +114,17 @@ impl TokenTable {
         })
     }
 
-    /// The key prefixes that the tokens of an owner may write.
-    pub(crate) fn writable_by(&self, owner: Owner) -> Vec<Arc<str>> {
-        let named = self.0.iter().filter(|rule| rule.owner == owner);
-        let tokens = named.filter_map(|rule| self.granted(&rule.digest));
-        let mut prefixes = std::collections::BTreeSet::new();
-        tokens.for_each(|granted| prefixes.extend(granted.writable()));
-        prefixes.into_iter().collect()
+    /// The rights of each token of an owner.
+    pub(super) fn rights_of(&self, owner: Owner) -> impl Iterator<Item = Rights> {
+        let named = self.0.iter().filter(move |rule| rule.owner == owner);
+        named.filter_map(|rule| self.granted(&rule.digest))
     }
 
-    fn granted(&self, digest: &TokenDigest) -> Option<TokenRights> {
+    fn granted(&self, digest: &TokenDigest) -> Option<Rights> {
         // All entries are compared, so that the timing reveals nothing about them.
         let granting: Vec<_> = self.0.iter().filter(|rule| rule.digest.is(digest)).collect();
         let first = granting.first()?;
-        Some(TokenRights {
-            name: first.name.clone(),
-            owner: first.owner,
-            rules: granting
-                .iter()
-                .map(|rule| (rule.access, rule.prefix.clone()))
-                .collect(),
-            users: None,
-        })
+        let entries = granting.iter().map(|rule| (rule.access, &*rule.prefix));
+        Some(Rights::of_token(&first.name, first.owner, entries))
     }
 }

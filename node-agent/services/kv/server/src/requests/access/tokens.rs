@@ -104,11 +104,11 @@ impl Tokens {
         self.entries.iter().map(|entry| entry.name.clone()).collect()
     }
 
-    /// The levels and prefixes that the tokens of this name grant.
+    /// The permissions of the tokens with this name.
     #[must_use]
-    pub fn rules(&self, name: &str) -> Vec<(Level, Arc<str>)> {
+    pub fn role(&self, name: &str) -> Vec<kv_core::auth::Permission> {
         let named = self.entries.iter().filter(|entry| entry.name == name);
-        named.map(|entry| (entry.access, entry.prefix.clone())).collect()
+        named.map(|entry| entry.access.on(&entry.prefix)).collect()
     }
 
     /// Whether `token` is a token with this name. All tokens are compared, each in constant time.

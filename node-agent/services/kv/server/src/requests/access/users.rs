@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::expiring::is_of_signer;
 use super::table::{Credential, TokenDigest, TokenRule};
-use super::{Grant, Level, TokenRights};
+use super::{Grant, Level, Rights};
 
 /// The rights of the user with this token or certificate; `None` if there is none. With `must_expire`, here and below, a
 /// token without an expiry counts as absent.
@@ -20,14 +20,8 @@ pub(super) fn grant(auth: &Arc<Auth>, credential: &Credential, must_expire: bool
             .filter(|_| !must_expire || is_of_signer(&digest.0))?,
         Credential::Certificate(name) => auth.users.get_key_value(name)?.0,
     };
-    let rights = TokenRights {
-        name: name.to_string(),
-        owner: Owner::of_user(name),
-        rules: Vec::new(),
-        users: Some(auth.clone()),
-    };
     Some(Grant {
-        granted: Some(rights),
+        granted: Some(Rights::of_user(name, auth)),
         ..Grant::unrestricted(Some(credential))
     })
 }

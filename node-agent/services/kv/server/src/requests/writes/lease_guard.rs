@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use kv_core::auth::Need;
 use kv_core::{Change, Owner};
 
 use crate::requests::Requester;
@@ -22,7 +23,7 @@ pub(super) fn as_user(change: Change, requester: Requester<'_>) -> Change {
 pub(super) fn guard<'a>(change: &'a Change, requester: Requester<'_>) -> Cow<'a, Change> {
     if let Some((user, stamp)) = requester.grant.user() {
         // `AsUser` refuses the leases of a user who may write no key.
-        if change.is_of_lease() && !requester.grant.writes_somewhere() {
+        if change.is_of_lease() && !requester.grant.permits(Need::WriteSomewhere) {
             let (user, change) = (user.clone(), Box::new(change.clone()));
             return Cow::Owned(Change::AsLeaseUser { user, stamp, change });
         }
