@@ -38,6 +38,7 @@ pub mod serving;
 pub mod site;
 pub mod slow;
 pub mod stored;
+pub mod stranger;
 pub mod wan;
 pub mod wire;
 

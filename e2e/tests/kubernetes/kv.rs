@@ -4,7 +4,7 @@ use anyhow::ensure;
 use e2e::kubernetes::faults::kill_pod;
 use e2e::kubernetes::{ADMIN_PORT, ClientPod, ClusterTest, DEADLINE, KvCluster, end_and_check, manifest};
 use e2e::kv::faults::await_answers;
-use e2e::{curl, eventually};
+use e2e::{curl, eventually, stranger};
 use serde_json::json;
 
 /// One of the sample manifests that ship with the product.
@@ -94,28 +94,23 @@ fn bare_store_admits_only_its_first_user_and_an_open_one_is_held_until_it_states
         ensure!(put("--insecure https://store").is_err() && put("http://store").is_err());
         let read = space.kubectl(&["exec", "store-0", "--", "quorate-agent", "kv", "get", "colour"])?;
         assert_eq!(read, "red");
-        let marker = "5ec2e7";
-        space.kubectl(&[
-            "exec",
-            "store-0",
-            "--",
-            "quorate-agent",
-            "kv",
-            "set",
-            marker,
-            marker,
-            "--blocking",
-        ])?;
-        let admin = admin_client::endpoints::ALL
-            .iter()
-            .map(|route| format!("http://store-0.store-members:{ADMIN_PORT}{}", route.path));
-        let reads =
-            ["store:2390", "store-0.store-members:2391"].map(|host| format!("https://{host}/v1/kv?prefix="));
-        let urls = Vec::from_iter(admin.chain(reads));
-        let mut line = vec!["curl", "-sSkg", "-m", "20"];
-        line.extend(urls.iter().map(String::as_str));
-        let seen = client.run(&line)?;
-        ensure!(seen.contains("store-0") && !seen.contains(marker), "{seen}");
+        let kv = |words: &str| {
+            let line = format!(
+                "exec store-0 -- quorate-agent kv {}",
+                words.replace('@', stranger::MARKER)
+            );
+            space.kubectl(&Vec::from_iter(line.split(' ')))
+        };
+        for words in ["set known @", "set key-@ x", "append known @"] {
+            kv(&format!("{words} --blocking"))?;
+        }
+        let (before, pod) = (
+            kv("range")?,
+            space.kubectl(&["get", "pod/store-0", "-o=jsonpath={.status.podIP}"])?,
+        );
+        stranger::try_admin_ports(&[format!("{pod}:{ADMIN_PORT}")], "known")?;
+        stranger::try_store(&[2390, 2391].map(|port| format!("{pod}:{port}")))?;
+        ensure!(kv("range")? == before);
 
         store.change(&json!({"access": "Open"}))?;
         eventually("a stranger writes", DEADLINE, || took(&put("http://store")?))?;

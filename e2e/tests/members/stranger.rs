@@ -2,85 +2,21 @@
 
 use std::process::Command;
 
-use admin_client::endpoints;
 use anyhow::ensure;
 use e2e::clock::DEADLINE;
 use e2e::machines::{Machines, address};
+use e2e::stranger::{MARKER, try_admin_ports, try_paths, try_store};
 use e2e::{Setup, Site as _, curl, eventually};
 use serde_json::json;
 
-/// Stands in each secret. The stranger knows the names that lack it.
-const MARKER: &str = "5ec2e7";
 /// The member, the witness and the edge cache.
 const MACHINES: [usize; 3] = [1, 3, 4];
 
-/// As in etcd, its response has the status 200, and holds the refusal.
-const WATCH: &str = "/v3/watch";
-
-/// A valid request for all keys, or for a change.
-fn body_for(path: &str) -> serde_json::Value {
-    match path {
-        WATCH => json!({"create_request": {"key": "AA==", "range_end": "AA==", "start_revision": 1}}),
-        "/v3/kv/range" | "/v3/kv/deleterange" => json!({"key": "AA==", "range_end": "AA=="}),
-        "/v3/kv/put" => json!({"key": "AA=="}),
-        "/v3/auth/user/add" => json!({"name": "root", "password": "long-enough"}),
-        _ => json!({}),
-    }
-}
-
-/// Sends each request over HTTP and HTTPS. Fails if a response has the marker, or a change is accepted.
-fn try_paths(port: u16, machines: &[usize], paths: &[(&str, String)]) -> anyhow::Result<()> {
-    for (host, scheme) in machines
+fn at(port: u16, numbers: &[usize]) -> Vec<String> {
+    numbers
         .iter()
-        .flat_map(|number| ["http", "https"].map(|scheme| (address(*number), scheme)))
-    {
-        for (method, path) in paths {
-            let request =
-                curl(format!("{scheme}://{host}:{port}{path}")).args(["--insecure", "-m", "5", "-X", method]);
-            let request = if *method == "GET" {
-                request
-            } else {
-                request.post(&body_for(path).to_string())
-            };
-            let (status, body) = match request.response() {
-                // curl's timeout: a stream that stays open may have sent something.
-                Err(error) if format!("{error:#}").contains("(28)") => return Err(error),
-                // A closed port tells nothing.
-                response => response.unwrap_or_default(),
-            };
-            // etcd's gateway encodes what it returns, so the marker would not show.
-            ensure!(
-                !body.contains(MARKER) && !body.contains("create_revision"),
-                "{request:?}: {body}"
-            );
-            ensure!(
-                *method == "GET" || path == WATCH || !(200..300).contains(&status),
-                "{request:?}: {status}"
-            );
-        }
-    }
-    Ok(())
-}
-
-/// Tries every route of the admin ports. `name` fills each parameter.
-fn try_admin_ports(machines: &Machines, numbers: &[usize], name: &str) -> anyhow::Result<()> {
-    let (port, relayed) = (machines.admin_address(1)?.port(), machines.admin_address(2)?);
-    let paths = endpoints::ALL.iter().map(|route| {
-        let segments = route
-            .path
-            .split('/')
-            .map(|segment| if segment.starts_with('{') { name } else { segment });
-        let method = ["POST", "PUT", "DELETE"]
-            .into_iter()
-            .find(|method| method.eq_ignore_ascii_case(&format!("{:?}", route.method)));
-        (method.unwrap_or("GET"), Vec::from_iter(segments).join("/"))
-    });
-    let through = ["", "v1/status", "v1/files"].map(|path| ("GET", format!("/v1/members/{relayed}/{path}")));
-    ensure!(
-        curl(format!("http://10.0.0.1:{port}/")).text()?.contains("leads"),
-        "the stranger reaches no port"
-    );
-    try_paths(port, numbers, &Vec::from_iter(paths.chain(through)))
+        .map(|number| format!("{}:{port}", address(*number)))
+        .collect()
 }
 
 /// Takes a backup with the default options, and searches its bytes. It must restore with the secret, and only with that.
@@ -130,31 +66,8 @@ fn stranger_gets_no_key_value_or_password_from_a_default_store() -> anyhow::Resu
             ensure!(machines.at(4).cli("kv range --local")?.contains(MARKER));
             Ok(())
         })?;
-        try_admin_ports(machines, &MACHINES, "known")?;
-        let reads = [
-            "/v1/kv?prefix=",
-            "/v1/kv/known",
-            "/v1/kv/known?consistent=false",
-            "/v1/journal/known",
-            "/v1/outbox",
-            "/metrics",
-            "/health",
-        ];
-        let posts = [
-            "kv/range",
-            "kv/put",
-            "kv/deleterange",
-            "watch",
-            "auth/user/list",
-            "auth/user/add",
-            "auth/disable",
-            "maintenance/snapshot",
-        ];
-        let mut paths = Vec::from(reads.map(|path| ("GET", path.to_owned())));
-        paths.extend(posts.map(|path| ("POST", format!("/v3/{path}"))));
-        paths.extend(["PUT", "DELETE"].map(|method| (method, "/v1/kv/known?consistent=false".to_owned())));
-        try_paths(2390, &[1, 2, 4], &paths)?;
-        try_paths(2391, &MACHINES, &paths)?;
+        try_admin_ports(&at(9411, &MACHINES), "known")?;
+        try_store(&[at(2390, &[1, 2, 4]), at(2391, &MACHINES)].concat())?;
         ensure!(machines.cli("kv range")? == before);
         try_archive(machines, false)?;
         try_archive(machines, true)
@@ -185,11 +98,11 @@ fn stranger_gets_no_upload_table_or_device_from_a_boot_server() -> anyhow::Resul
         machines.put(1, "public", b"public")?;
         machines.await_served(4, "public", b"public")?;
         let before = machines.cli("files ls")?;
-        try_admin_ports(machines, &MACHINES, "backup/known")?;
+        try_admin_ports(&at(9401, &MACHINES), "backup/known")?;
         let names = ["", "backup/", "backup/known", "phones.csv", "phone.j2", "phone"];
         let mut paths = Vec::from(names.map(|name| ("GET", format!("/{name}"))));
         paths.push(("PUT", "/backup/other".to_owned()));
-        try_paths(80, &MACHINES, &paths)?;
+        try_paths(&at(80, &MACHINES), &paths)?;
         for (host, name) in ["10.0.0.100", "10.0.0.4"]
             .into_iter()
             .flat_map(|host| names.map(|name| (host, name)))
@@ -211,7 +124,7 @@ fn stranger_gets_no_topic_or_ban_from_the_admin_port_of_a_hub() -> anyhow::Resul
             machines.admin_request(1, "/")?.text()?.contains("topic-")
                 || machines.admin_request(2, "/")?.text()?.contains("topic-")
         );
-        try_admin_ports(machines, &[1, 3], "known")?;
+        try_admin_ports(&at(9421, &[1, 3]), "known")?;
         try_archive(machines, false)
     })
 }

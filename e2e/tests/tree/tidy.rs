@@ -97,7 +97,7 @@ const ARROWS: &str = "
     etcd-clients: etcd-api linearizability;
     simulation: etcd-clients kv-api kv-core kv-server linearizability net replication wal;
     counter: backup cli member net operator-api replication + e2e;
-    e2e: etcd-clients linearizability operator-api + admin-client net;
+    e2e: admin-client etcd-clients linearizability operator-api + net;
     bench: e2e etcd-api operator-api;
 ";
 
