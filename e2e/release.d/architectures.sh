@@ -72,6 +72,14 @@ start_member() {
     pids[$1-$2]=$!
 }
 
+# restore_member MACHINE BACKUP: a store of one member.
+restore_member() {
+    local command
+    agent_on "$1"
+    quietly "${command[@]}" restore "$2" --into "$place/m$1/kv" --secret-file "$place/secret"
+    start_member "$1" kv --seeds "10.0.0.$1"
+}
+
 # start MACHINE ARCHITECTURE: a member of each of the two groups.
 start() {
     runs[$1]=$2
@@ -199,8 +207,8 @@ each_architecture_restores_a_backup_of_the_other() {
     done
     stop_all
     rm -r "$place"/m[123]
-    start_member 1 kv --seeds 10.0.0.1 --restore "$place/backup-of-amd64"
-    start_member 3 kv --seeds 10.0.0.3 --restore "$place/backup-of-arm64"
+    restore_member 1 "$place/backup-of-amd64"
+    restore_member 3 "$place/backup-of-arm64"
     for machine in 1 3; do
         wait_for "the restored group on machine $machine" status_of $machine kv .serving
         serves_key $machine from-amd64

@@ -189,6 +189,32 @@ impl Machines {
         self.start(number, &[&RUN, flags].concat())
     }
 
+    /// Runs `restore --into` with these words on a machine whose agent has ended. Returns as [`Self::outcome`].
+    pub fn restore_into(&self, number: usize, words: &[&str]) -> anyhow::Result<(i32, String)> {
+        let into = format!("--into=/var/lib/quorate/{}", self.service.name());
+        self.outcome(
+            number,
+            &[&["restore", &into, "--config", CONFIG_FILE], words].concat(),
+        )
+    }
+
+    /// Replaces a machine's data with the backup that these words of `restore` select, and starts its agent.
+    pub fn start_restored(&mut self, number: usize, words: &[&str]) -> anyhow::Result<()> {
+        self.wipe(number)?;
+        let (code, said) = self.restore_into(number, words)?;
+        anyhow::ensure!(code == 0, "the restore exits with {code}: {said}");
+        self.start_configured(number)
+    }
+
+    /// Kills a machine's agent, and removes its data directory.
+    pub fn wipe(&mut self, number: usize) -> anyhow::Result<()> {
+        self.kill(number);
+        if self.data(number).exists() {
+            std::fs::remove_dir_all(self.data(number))?;
+        }
+        Ok(())
+    }
+
     /// Like [`Self::start_configured`], with a disk that takes this long for each flush.
     pub fn start_with_slow_disk(&mut self, number: usize, flush: Duration) -> anyhow::Result<()> {
         self.start_program(number, &crate::slow::with_slow_disk(agent()?, flush), &RUN)
@@ -279,7 +305,7 @@ impl Machines {
         Ok(self.program(number, &[agent()?.into()], words))
     }
 
-    fn program(&self, number: usize, program: &[OsString], words: &[&str]) -> Command {
+    pub(crate) fn program(&self, number: usize, program: &[OsString], words: &[&str]) -> Command {
         let mut command = Command::new("ip");
         command
             .args(["netns", "exec", &format!("m{number}"), "sh", "-c"])

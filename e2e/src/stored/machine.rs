@@ -161,7 +161,7 @@ fn start_from(
         Origin::Log => open("in-log")?,
         Origin::Snapshot => open("in-snapshot")?,
         Origin::Archive => format!("--archive {DISK}/archive --archive-key {DISK}/key"),
-        Origin::Backup => format!("--restore {DISK}/backup"),
+        Origin::Backup => format!("{DISK}/backup"),
         Origin::Middle => replay(&format!("index:{}", fs::read_to_string(disk.join("middle"))?)),
         Origin::Latest => replay("latest"),
     };
@@ -195,14 +195,17 @@ fn start_with(
     machines: &mut Machines,
     agent: &[OsString],
     service: Value,
-    options: &str,
+    restore: &str,
 ) -> anyhow::Result<()> {
     configure(machines, service)?;
-    machines.start_program(
-        1,
-        agent,
-        &Vec::from_iter(RUN.into_iter().chain(options.split_whitespace())),
-    )?;
+    if !restore.is_empty() {
+        let own = format!(
+            "restore --into {DISK}/{} --config {DISK}/member.json {restore}",
+            machines.service()
+        );
+        crate::process::run(machines.program(1, agent, &Vec::from_iter(own.split(' '))), None)?;
+    }
+    machines.start_program(1, agent, &RUN)?;
     machines
         .await_whole()
         .map(drop)

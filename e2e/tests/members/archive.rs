@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use e2e::data::random_bytes;
 use e2e::disk::Disk;
-use e2e::machines::{Machines, address};
 use e2e::{Group, GroupOptions, Setup, Site};
 use serde_json::Value;
 
@@ -289,42 +288,4 @@ fn one_file_backup_fails_unless_it_can_be_restored() -> anyhow::Result<()> {
     let (code, said) = e2e::process::outcome(backup)?;
     assert!(code != 0 && said.contains("use an --archive"), "{said}");
     Ok(())
-}
-
-#[test]
-fn same_command_bootstraps_machines_on_the_first_day_and_restores_them_after_a_disaster() -> anyhow::Result<()>
-{
-    Setup::tftp().on_idle_machines(|machines| {
-        let secret = format!("--secret-file={}", machines.secret_file()?.display());
-        let seeds = format!("--seeds={}", [1, 2, 3].map(address).join(","));
-        let (key, archive) = (
-            key_file(machines.scratch(), "k")?,
-            machines.scratch().join("boot"),
-        );
-        fs::create_dir(&archive)?;
-        let archive = archive.display();
-        let line = format!("run tftp {seeds} {secret} --archive {archive} {key} --restore-optional");
-        let start = |machines: &mut Machines| {
-            (1..=3).try_for_each(|number| machines.start(number, &Vec::from_iter(line.split(' '))))?;
-            machines.await_whole()
-        };
-        let backup = format!("backup --service=tftp --archive {archive} {key}");
-        let leader = start(machines)?;
-        machines.put(leader, "kernel", b"precious")?;
-        machines.at(leader).cli(&backup)?;
-
-        machines.reset()?;
-        let restored = [1, 2, 3].map(|number| machines.data(number).join("restored"));
-        for dir in &restored {
-            fs::create_dir_all(dir)?;
-            fs::write(dir.join("backup"), "an older backup")?;
-        }
-        let leader = start(machines)?;
-        machines.serves(leader, "kernel", b"precious")?;
-        for dir in &restored {
-            assert_eq!(fs::read_to_string(dir.join("backup"))?, "an older backup");
-            assert_eq!(fs::read_dir(dir)?.count(), 1);
-        }
-        machines.at(leader).cli(&backup).map(drop)
-    })
 }

@@ -416,9 +416,7 @@ fn restored_group_holds_pending_boots_until_they_are_resumed() -> anyhow::Result
         machines.cli_says(&format!("backup --archive {ARCHIVE}"), 0, "")?;
         let used = ticket(&server(1), "525400000001__")?;
         ensure!(may_start(&used, &server(1))?);
-        machines.kill(1);
-        fs::remove_dir_all(machines.data(1))?;
-        machines.start_with(1, &["--archive", ARCHIVE])?;
+        machines.start_restored(1, &["--archive", ARCHIVE])?;
         machines.await_whole()?;
 
         ensure!(!may_start(&used, &server(1))?);

@@ -337,10 +337,10 @@ fn token_changes_under_load_and_is_stored_encrypted() -> anyhow::Result<()> {
         let backup = fs::read(machines.disk(2).join("backup"))?;
         machines.reset()?;
         for number in ALL {
-            let restoring = json!({"restoreFrom": machines.write_file(number, "backup", &backup)?});
-            machines.configure(number, &file(Setup::kv().fields(restoring)))?;
-            machines.start_configured(number)?;
+            machines.configure(number, &file(Setup::kv()))?;
         }
+        machines.start_restored(2, &[&machines.write_file(2, "backup", &backup)?])?;
+        machines.start_all([1, 3])?;
         machines.await_whole()?;
         eventually("the restored group takes the token", DEADLINE, || {
             ensure!(put(NEW)? == 200);

@@ -113,9 +113,7 @@ fn restored_store_is_closed_and_keeps_its_ca_and_users() -> anyhow::Result<()> {
         let backup = machines.scratch().join("backup").display().to_string();
         machines.cli(&format!("backup {backup}"))?;
         for flags in [&[][..], &["--restore-without-config"]] {
-            machines.kill(1);
-            std::fs::remove_dir_all(machines.data(1))?;
-            machines.start_with(1, &[&["--restore", &backup], flags].concat())?;
+            machines.start_restored(1, &[&[&*backup], flags].concat())?;
             machines.await_whole()?;
             ensure!(etcdctl(&user, "get colour")?.contains("red"));
             ensure!(curl("http://10.0.0.1:2391/v1/kv/colour").response()?.0 == 403);

@@ -58,6 +58,7 @@ mod long_boot;
 mod machines;
 mod membership_under_load;
 mod pause;
+mod restore_into;
 mod rolled_back;
 mod rotation;
 mod silent_gap;

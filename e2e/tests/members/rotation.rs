@@ -40,6 +40,16 @@ fn start(machines: &mut Machines, number: usize, secret: &str, flags: &[&str]) -
     machines.start_with(number, &[&[SECRET_FLAG], flags].concat())
 }
 
+/// Restores the first machine as one that has only flags would, and starts it with this secret.
+fn restore(machines: &mut Machines, secret: &str, words: &str) -> anyhow::Result<()> {
+    give(machines, 1, secret)?;
+    machines.cli(&format!(
+        "restore --into /var/lib/quorate/{} {SECRET_FLAG} {words}",
+        machines.service()
+    ))?;
+    start(machines, 1, secret, &[])
+}
+
 fn apply(machines: &Machines, mut service: Value) -> anyhow::Result<String> {
     service["kind"] = json!(machines.service());
     machines.cli_with_file("config apply", &json!({"timing": "edge", "service": service}))
@@ -151,7 +161,7 @@ fn hub_keeps_its_users_passwords_keyprint_and_backups() -> anyhow::Result<()> {
                 machines.disk(1).join(format!("before-{secret}")),
             )?;
             let backup = format!("/var/lib/quorate/{secret}");
-            start(machines, 1, secret, &["--restore", &backup])?;
+            restore(machines, secret, &backup)?;
             ensure!(keyprint(machines)? == first_keyprint);
             log_in(1, "ann")?;
         }
@@ -269,7 +279,7 @@ fn newest_secret_restores_an_archived_backup_from_before_a_rotation() -> anyhow:
         machines.kill_all(ALL);
         fs::remove_dir_all(machines.data(1))?;
         machines.configure(1, &Setup::kv().members(1).file(1))?;
-        start(machines, 1, "new", &[ARCHIVE, "--backup=old"])?;
+        restore(machines, "new", &format!("{ARCHIVE} --backup=old"))?;
         machines.await_cli("kv get secret", 0, "old").map(drop)
     })
 }

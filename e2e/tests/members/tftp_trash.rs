@@ -86,7 +86,11 @@ fn restored_group_keeps_the_files_of_a_source_that_it_lacks() -> anyhow::Result<
         machines.cli("backup --service tftp --archive /var/lib/quorate/archive")?;
         machines.kill(1);
         move_away(machines, "tftp")?;
-        start(machines, &[], &["--archive", "/var/lib/quorate/archive"])?;
+        let secret = machines.secret_file()?.display().to_string();
+        machines.cli(&format!(
+            "restore --into /var/lib/quorate/tftp --archive /var/lib/quorate/archive --secret-file {secret}"
+        ))?;
+        start(machines, &[], &[])?;
         await_files(machines, "a=1 b=1", "files keep boot")?;
         machines.cli("files keep boot")?;
         await_files(machines, "a=1 b=1", "is healthy")

@@ -48,9 +48,7 @@ fn restored_file_stays_under_its_former_rule_until_that_is_dropped() -> anyhow::
         machines.cli(&format!("files restore --prefix key --yes {moment}"))?;
         expect_guarded(machines)?;
         for option in ["", "--restore-without-config"] {
-            machines.kill(1);
-            fs::remove_dir_all(machines.data(1))?;
-            machines.start_with(
+            machines.start_restored(
                 1,
                 &Vec::from_iter(format!("{moment} {option}").split_whitespace()),
             )?;

@@ -14,19 +14,18 @@ fn group_from_a_file_leaves_the_archive_alone_also_after_a_restart() -> anyhow::
         })?;
         machines.run(1, &["backup", "--service", "kv", BACKUP])?;
         machines.kill(1);
-        fs::remove_dir_all(machines.data(1))?;
         let before = archive.run("backup --list")?;
-        for flags in [&["--restore", BACKUP][..], &[]] {
-            machines.start_with(1, flags)?;
-            machines.await_cli("status --service kv", 0, "it may be a copy")?;
-        }
+        machines.start_restored(1, &[BACKUP])?;
+        machines.await_cli("status --service kv", 0, "it may be a copy")?;
+        machines.start_configured(1)?;
+        machines.await_cli("status --service kv", 0, "it may be a copy")?;
         ensure!(archive.run("backup --list")? == before);
         Ok(())
     })
 }
 
 #[test]
-fn member_without_restore_options_knows_that_its_group_is_a_copy() -> anyhow::Result<()> {
+fn member_that_has_read_no_backup_knows_that_its_group_is_a_copy() -> anyhow::Result<()> {
     Setup::kv().on_idle_machines(|machines| {
         let (archive, file) = (
             TestArchive::directory()?,
@@ -45,7 +44,7 @@ fn member_without_restore_options_knows_that_its_group_is_a_copy() -> anyhow::Re
         machines.kill_all(1..=3);
         (1..=3).try_for_each(|number| fs::remove_dir_all(machines.data(number)))?;
         let before = archive.run("backup --list")?;
-        machines.start_with(1, &["--restore", &file])?;
+        machines.start_restored(1, &[&file])?;
         machines.start_all(2..=3)?;
         machines.await_leader()?;
         eventually("the others vote, and have the record", DEADLINE, || {
@@ -71,32 +70,27 @@ fn second_restore_from_the_former_source_is_refused() -> anyhow::Result<()> {
         machines.cli(&format!("backup --archive {source}"))?;
         machines.kill(1);
         machines.edit(1, |file| file["continuousBackup"] = own.continuous_backup())?;
-        fs::remove_dir_all(machines.data(1))?;
-        machines.start_with(1, &["--archive", &source])?;
+        machines.start_restored(1, &["--archive", &source])?;
         eventually("the first base backup", DEADLINE, || own.run("restore --check"))?;
-        machines.kill(1);
-        fs::remove_dir_all(machines.data(1))?;
-        machines.start_with(1, &["--archive", &source])?;
-        machines.await_log(1, "a later group of this lineage has continued")
+        machines.wipe(1)?;
+        let (code, said) = machines.restore_into(1, &["--archive", &source])?;
+        ensure!(
+            code == 1 && said.contains("a later group of this lineage has continued"),
+            "{said}"
+        );
+        Ok(())
     })
 }
 
 #[test]
-fn members_say_what_their_group_began_from_and_report_ignored_restore_options() -> anyhow::Result<()> {
+fn members_say_what_their_group_began_from() -> anyhow::Result<()> {
     Setup::kv().on_machines(|machines| {
         let archive = machines.scratch().join("archive").display().to_string();
         machines.await_cli("status", 0, "the kv group began empty")?;
         machines.cli(&format!("backup --archive {archive} --backup nightly"))?;
-        let flags = ["--archive", &archive, "--backup", "nightly"];
-        machines.start_with(2, &flags)?;
-        machines.await_cli(
-            "status --check",
-            4,
-            "did not begin as the restore options of 10.0.0.2",
-        )?;
-        machines.kill_all(1..=3);
-        (1..=3).try_for_each(|number| fs::remove_dir_all(machines.data(number)))?;
-        (1..=3).try_for_each(|number| machines.start_with(number, &flags))?;
+        (1..=3).try_for_each(|number| machines.wipe(number))?;
+        machines.start_restored(1, &["--archive", &archive, "--backup", "nightly"])?;
+        machines.start_all(2..=3)?;
         machines.await_cli("status --check", 0, "Z_nightly")?;
         eventually("the others copy the record", DEADLINE, || {
             (2..=3)
@@ -122,7 +116,7 @@ fn original_reports_a_drill_in_its_archive_until_it_is_backed_up() -> anyhow::Re
 }
 
 #[test]
-fn restore_waits_while_the_original_has_its_virtual_ip() -> anyhow::Result<()> {
+fn restore_is_refused_while_the_original_has_its_virtual_ip() -> anyhow::Result<()> {
     let setup = Setup::kv().members(1).virtual_ip().spares(1);
     setup.on_machines(|machines| {
         machines.cli("backup /var/lib/quorate/backup")?;
@@ -130,11 +124,15 @@ fn restore_waits_while_the_original_has_its_virtual_ip() -> anyhow::Result<()> {
         let mut file = setup.file(2);
         file["seeds"] = json!([machines.address(2)]);
         machines.configure(2, &file)?;
-        machines.start_with(2, &["--restore", &backup])?;
-        machines.await_log(2, "another host has the virtual IP")?;
-        ensure!(machines.holders("10.0.0.100")? == [1]);
+        let (code, said) = machines.restore_into(2, &[&backup])?;
+        ensure!(
+            code == 1 && said.contains("another host has the virtual IP"),
+            "{said}"
+        );
         machines.kill(1);
-        machines.start_with(2, &["--restore", &backup])?;
+        eventually("the address is free", DEADLINE, || {
+            machines.start_restored(2, &[&backup])
+        })?;
         eventually("the restored group takes the address", DEADLINE, || {
             ensure!(machines.holders("10.0.0.100")? == [2]);
             Ok(())
@@ -151,9 +149,7 @@ fn group_from_a_file_is_backed_up_only_to_an_archive_without_later_data() -> any
         machines.cli(&format!("backup {file}"))?;
         machines.cli("kv set key later")?;
         machines.cli(&format!("backup --archive {later}"))?;
-        machines.kill(1);
-        fs::remove_dir_all(machines.data(1))?;
-        machines.start_with(1, &["--restore", &file])?;
+        machines.start_restored(1, &[&file])?;
         machines.await_cli("status --check", 0, "")?;
         machines.cli(&format!("backup --archive {earlier}"))?;
         machines.cli_says(&format!("backup --archive {later}"), 1, "it may be a copy")?;

@@ -113,7 +113,12 @@ fn machine_cache_and_restored_group_without_the_files_enforce_those_of_the_group
         back_up(machines)?;
         restore(machines, with_tls())?;
         admits(machines, 1, &[8])?;
-        restore(machines, with_tls().fields(json!({"restoreWithoutConfig": true})))?;
-        machines.await_log(1, "would lack service.clientCaFile")
+        machines.wipe(1)?;
+        let (code, said) = machines.restore_into(1, &["--archive", ARCHIVE, "--restore-without-config"])?;
+        ensure!(
+            code == 1 && said.contains("would lack service.clientCaFile"),
+            "{said}"
+        );
+        Ok(())
     })
 }

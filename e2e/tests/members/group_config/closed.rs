@@ -120,9 +120,8 @@ fn restore_without_the_former_secret_keeps_the_access_rules() -> anyhow::Result<
         machines.kill_all(ALL);
         // The second round has another secret.
         for _ in 0..2 {
-            fs::remove_dir_all(machines.data(1))?;
             machines.configure(1, &refusing("^key/").members(1).file(1))?;
-            machines.start_with(1, &["--archive", ARCHIVE, key, "--restore-without-config"])?;
+            machines.start_restored(1, &["--archive", ARCHIVE, key, "--restore-without-config"])?;
             machines.await_served(1, "public", b"public")?;
             ensure!(machines.serves(1, "keys/a", b"secret").is_err());
             machines.kill(1);

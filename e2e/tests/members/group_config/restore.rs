@@ -12,9 +12,8 @@ pub(super) fn back_up(machines: &Machines) -> anyhow::Result<String> {
 /// Replaces the group with one that the first machine restores from [`ARCHIVE`].
 pub(super) fn restore(machines: &mut Machines, setup: Setup) -> anyhow::Result<()> {
     machines.kill_all(ALL);
-    fs::remove_dir_all(machines.data(1))?;
     machines.configure(1, &setup.members(1).file(1))?;
-    machines.start_with(1, &["--archive", ARCHIVE])
+    machines.start_restored(1, &["--archive", ARCHIVE])
 }
 
 #[test]
@@ -84,14 +83,12 @@ fn cache_follows_a_restored_group_that_has_the_same_files() -> anyhow::Result<()
 }
 
 #[test]
-fn first_seed_commits_only_the_edits_that_most_seeds_have() -> anyhow::Result<()> {
+fn restored_group_commits_only_the_edits_that_most_seeds_have() -> anyhow::Result<()> {
     // With an access rule, the backup holds the configuration.
     on_three(refusing("^key"), |machines| {
         machines.put(1, "file", b"file")?;
         back_up(machines)?;
         machines.kill_all(ALL);
-        // The first seed reaches the others, but they cannot join yet.
-        machines.block(1, "ip saddr 10.0.0.2-10.0.0.3 tcp dport 7401")?;
         for number in ALL {
             fs::remove_dir_all(machines.data(number))?;
             machines.edit(number, |file| {
@@ -100,10 +97,9 @@ fn first_seed_commits_only_the_edits_that_most_seeds_have() -> anyhow::Result<()
                     file["service"]["uploads"] = json!([{"prefix": "slip/"}]);
                 }
             })?;
-            machines.start_with(number, &["--archive", ARCHIVE])?;
         }
-        machines.await_log(1, "make the same edit on most members")?;
-        machines.unblock(1)?;
+        machines.start_restored(1, &["--archive", ARCHIVE])?;
+        machines.start_all(2..=3)?;
         await_file(machines, &ALL, "FILE", b"file")?;
         let history = machines.cli("config history")?;
         ensure!(!history.contains("service.uploads"), "{history}");
@@ -121,12 +117,13 @@ fn weaker_files_on_most_seeds_open_no_restored_file() -> anyhow::Result<()> {
         back_up(machines)?;
         for (first, flag) in [(weak, ""), (strict, "--restore-without-config")] {
             machines.kill_all(ALL);
-            let line = format!("run --config {CONFIG_FILE} --archive {ARCHIVE} {flag}");
+            let line = format!("--archive {ARCHIVE} {flag}");
             for (number, from) in ALL.into_iter().zip([first, weak, weak]) {
                 fs::remove_dir_all(machines.data(number))?;
                 machines.configure(number, &file(refusing(from)))?;
-                machines.start(number, &Vec::from_iter(line.split_whitespace()))?;
             }
+            machines.start_restored(1, &Vec::from_iter(line.split_whitespace()))?;
+            machines.start_all(2..=3)?;
             machines.await_whole()?;
             await_status(machines, 4, "only if their former rules allow it")?;
             for number in ALL {

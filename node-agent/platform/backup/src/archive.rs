@@ -54,26 +54,27 @@ pub struct BackupSelection {
     backup: Option<String>,
     /// Restore the newest backup that was taken at or before this time, such as `2026-12-21T09:36:15Z`, or `2h` ago.
     #[arg(long, value_name = "TIME", requires = "archive")]
-    #[arg(value_parser = |text: &str| base::parse::time(text, Some(Timestamp::now())).map(|time| (time, text.to_owned())))]
-    before: Option<Typed<Timestamp>>,
+    #[arg(value_parser = |text: &str| base::parse::time(text, Some(Timestamp::now())))]
+    before: Option<Timestamp>,
     /// With continuous backup, restore this moment: a time, `2h` ago, `index:N`, a store's `revision:N`, or `latest`.
     ///
     /// --backup then only selects the timeline, if several groups wrote to the archive at that time.
     #[arg(long, value_name = "MOMENT", requires = "archive", conflicts_with = "before")]
-    #[arg(value_parser = |text: &str| text.parse::<RecoveryTarget>().map(|to| (to, text.to_owned())))]
-    to: Option<Typed<RecoveryTarget>>,
+    to: Option<RecoveryTarget>,
 }
-
-/// A value with its text. `2h` has another value at each start.
-type Typed<T> = (T, String);
 
 impl BackupSelection {
     /// What these options select; `None` without `--archive`.
     pub fn selection(&self, keys: GroupKeys) -> Option<Selection> {
-        let mut from = self.config(false)?;
+        let mut from = ArchivedBackup {
+            archive: self.place.config()?,
+            name: self.backup.clone(),
+            before: self.before.map(|before| before.to_string()),
+            optional: false,
+        };
         from.archive.group_keys = keys;
         Some(Selection {
-            to: self.target(),
+            to: self.to,
             ..from.into()
         })
     }
@@ -81,29 +82,6 @@ impl BackupSelection {
     /// The file of `--archive-key`.
     pub fn key_file(&self) -> Option<&std::path::Path> {
         self.place.access.archive_key.as_deref()
-    }
-
-    /// The moment of `--to`.
-    pub fn target(&self) -> Option<RecoveryTarget> {
-        self.to.as_ref().map(|(to, _)| *to)
-    }
-
-    /// `--before` and `--to` as they were typed.
-    pub(super) fn typed(&self) -> [Option<&str>; 2] {
-        [
-            self.before.as_ref().map(|(_, text)| text.as_str()),
-            self.to.as_ref().map(|(_, text)| text.as_str()),
-        ]
-    }
-
-    /// The selected backup; `None` without `--archive`. With `optional`, the archive may have none.
-    pub fn config(&self, optional: bool) -> Option<ArchivedBackup> {
-        Some(ArchivedBackup {
-            archive: self.place.config()?,
-            name: self.backup.clone(),
-            before: self.before.as_ref().map(|(before, _)| before.to_string()),
-            optional,
-        })
     }
 }
 

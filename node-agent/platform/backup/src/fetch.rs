@@ -158,12 +158,13 @@ async fn expect_no_successor(source: &History, own: &ArchiveConfig) -> anyhow::R
     Ok(())
 }
 
-/// Fails if a stored selection would undo a whole later group of its own archive, without naming a backup.
+/// Fails if a restore would undo a whole later group of its own archive, without naming a backup.
 fn expect_no_later_group(selection: &Selection, history: &History, state: &Replayed) -> anyhow::Result<()> {
     let group = state.replay.header().group_id;
     let mut writers = history.entries().iter().flat_map(|entry| &entry.origin);
     let newest = writers.rfind(|origin| same_lineage(origin.group_id, group));
-    let may_be_left_over = selection.is_stored && selection.own_place.is_none() && selection.name().is_none();
+    let may_be_left_over =
+        selection.replaces_group && selection.own_place.is_none() && selection.name().is_none();
     anyhow::ensure!(
         !may_be_left_over || newest.is_none_or(|newest| newest.group_id == group),
         "the group has been restored since the selected moment, and has continued in this archive: remove the moment to \

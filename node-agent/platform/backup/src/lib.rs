@@ -52,7 +52,7 @@ use replication::BackupHeader;
 use uuid::Uuid;
 
 pub use archive::{Archive, ArchiveArgs, BackupSelection, CONTENT};
-pub use bootstrap::BootstrapArgs;
+pub use bootstrap::selector;
 use catalog::Catalog;
 pub use chunks::stream_of;
 pub use continuous::archiver::Archiver;
@@ -68,7 +68,7 @@ use members::SourceMembers;
 pub use members::{ContentSource, LocalMember, OpenedContent};
 pub use part::{NameFilter, Part};
 pub use restore::{
-    CREDENTIALS_OF_FILE, convert_etcd_snapshot, decrypt, is_encrypted, load, read, read_encrypted,
+    CREDENTIALS_OF_FILE, convert_etcd_snapshot, copy_contents_beside, decrypt, is_encrypted, load, read,
     verify_contents_beside,
 };
 pub use selection::{Exceptions, Selection};

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
-use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use anyhow::Context;
@@ -69,27 +68,6 @@ pub fn decrypt(file: &Path, key_file: Option<&Path>, keys: &GroupKeys, mut out: 
         .expect("the chunks come from blocking reads")
 }
 
-/// Like [`read`], for a file that may be encrypted; see [`decrypt`]. The decrypted copy is a file without a name in `scratch`.
-pub fn read_encrypted(
-    file: &Path,
-    now_ms: u64,
-    (key_file, keys): (Option<&Path>, &GroupKeys),
-    scratch: &Path,
-) -> Result<Backup, BackupError> {
-    if !is_encrypted(file) {
-        return read(file, now_ms);
-    }
-    let decrypted = || {
-        let copy = tempfile::tempfile_in(scratch)?;
-        decrypt(file, key_file, keys, &copy).map(|()| copy)
-    };
-    let copy = decrypted().map_err(|error| BackupError::Unreadable {
-        file: file.display().to_string(),
-        reason: format!("{error:#}"),
-    })?;
-    Backup::read(Path::new(&format!("/proc/self/fd/{}", copy.as_raw_fd())))
-}
-
 fn read_dropping_users(file: &Path, now_ms: u64) -> Result<Backup, BackupError> {
     read_with(file, now_ms, ImportedUsers::Drop)
 }
@@ -104,7 +82,7 @@ fn read_with(file: &Path, now_ms: u64, users: ImportedUsers) -> Result<Backup, B
         .and_then(|file| file.take(Backup::MARK.len() as u64).read_to_end(&mut mark))
         .map_err(|error| unreadable(error.to_string()))?;
     if mark == encryption::MAGIC {
-        let advice = "it is encrypted: give it to `quorate-agent restore` or `run --restore`, or name its folder with --archive";
+        let advice = "it is encrypted: give it to `quorate-agent restore`, or name its folder with --archive";
         return Err(unreadable(advice.to_owned()));
     }
     match mark == Backup::MARK {
@@ -148,6 +126,17 @@ pub async fn verify_contents_beside(backup: &Backup, file: &Path) -> anyhow::Res
                 stored.display()
             )
         })?;
+    }
+    Ok(())
+}
+
+/// Copies that content to where members expect it for the file `to`. Blocks.
+pub fn copy_contents_beside(backup: &Backup, file: &Path, to: &Path) -> anyhow::Result<()> {
+    let [from, to] = [file, to].map(|file| file.with_file_name(CONTENT));
+    std::fs::create_dir_all(&to)?;
+    for name in contents(backup)?.keys().map(ToString::to_string) {
+        std::fs::copy(from.join(&name), to.join(&name))
+            .with_context(|| format!("writing into {}", to.display()))?;
     }
     Ok(())
 }

@@ -22,8 +22,8 @@ pub struct Selection {
     /// The archive that a machine's file names for continuous backup. It stops the restore if the source's lineage has
     /// continued there. It cannot win, because the restore may be a drill with the original's file.
     pub own_archive: Option<ArchiveConfig>,
-    /// Whether a manifest or a member's file has made the selection, which may thus be left over from an earlier restore.
-    pub is_stored: bool,
+    /// Whether the restored group takes the original's place. Its manifest or script may be left over from an earlier restore.
+    pub replaces_group: bool,
 }
 
 /// The command-line options that change what a whole group is restored with.
@@ -76,7 +76,7 @@ impl Selection {
     }
 
     /// Whether the group may begin empty: only if the restore is optional, and names no source, backup or moment.
-    pub(super) fn may_be_empty(&self) -> bool {
+    pub fn may_be_empty(&self) -> bool {
         self.from.optional && self.own_place.is_none() && self.is_latest()
     }
 

@@ -54,5 +54,5 @@ pub use effective::{Effective, Part};
 pub use effects::effects;
 pub use live::{LiveConfig, Reconfigure, Setup};
 pub use merge::{Comparison, Digests, Edit, OwnFiles, Tally};
-pub use restore::{TRIAL_MEMBER, options_in_backup};
+pub use restore::{TRIAL_MEMBER, check_restore, options_in_backup};
 pub use startup::timing;

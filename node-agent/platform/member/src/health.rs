@@ -224,9 +224,9 @@ impl Monitor {
         self.of_peers(|report| Some(report.member.clone()))
     }
 
-    /// Counts the members that `agree` with this one. The group counts as having at least `size` members.
-    pub fn tally(&self, size: usize, agree: impl Fn(&MemberReport, &FilesReport) -> bool) -> Tally {
-        let members = self.0.observed.node.status().members.len().max(size);
+    /// Counts the members that `agree` with this one.
+    pub fn tally(&self, agree: impl Fn(&MemberReport, &FilesReport) -> bool) -> Tally {
+        let members = self.0.observed.node.status().members.len();
         let mut tally = Tally {
             members,
             agreeing: 1,

@@ -9,10 +9,12 @@
 //! | [`page`], [`admin`] | the status page; the admin port |
 //! | [`service`] | the trait that a service implements |
 //! | `machine` | joining a group through seeds |
+//! | [`staging`] | the backup that `restore --into` leaves in a data directory |
 //! | [`run`] | `quorate-agent run`, which assembles all of these |
 
 pub mod admin;
 pub mod config;
+mod data_dir;
 pub mod group;
 pub mod health;
 pub mod kubernetes;
@@ -20,4 +22,5 @@ mod machine;
 pub mod page;
 pub mod run;
 pub mod service;
+pub mod staging;
 pub mod telemetry;

@@ -7,7 +7,6 @@ pub(crate) mod addresses;
 mod background;
 mod config_changes;
 mod continuous_backup;
-mod data_dir;
 mod memory;
 mod read_only;
 mod reload;
@@ -37,12 +36,13 @@ use tokio::time::{Instant, timeout_at};
 use crate::admin::{Admin, Archived, Phase};
 use crate::config::machine::{self, Cache, Machine};
 use crate::config::{LiveConfig, Part, Setup};
+use crate::data_dir::DataDir;
 use crate::kubernetes::Route;
 use crate::page::Section;
 use crate::service::{self, Replaced, Started, agent};
+use crate::staging::{self, Staged};
 use crate::telemetry::Metrics;
 use background::{BackgroundTasks, Parts, Start};
-use data_dir::DataDir;
 use restart::restart;
 
 /// Arguments of `quorate-agent run`.
@@ -57,15 +57,14 @@ pub struct Args {
     #[command(flatten)]
     machine: machine::Options,
     #[command(flatten)]
-    at_bootstrap: backup::BootstrapArgs,
+    restore: restore::Args,
 }
 
 impl Args {
     /// Reads the member's own configuration. Blocks while it resolves the seeds.
     fn read(&self) -> anyhow::Result<(MemberConfig, Option<Machine>)> {
-        let (mut config, machine) = machine::read(self.service, self.config.as_deref(), &self.machine)?;
+        let (config, machine) = machine::read(self.service, self.config.as_deref(), &self.machine)?;
         agent().service(config.service.kind())?;
-        self.at_bootstrap.apply_to(&mut config);
         Ok((config, machine))
     }
 
@@ -88,14 +87,19 @@ impl Args {
         &self,
         own: &MemberConfig,
         machine: Option<&Machine>,
-        sockets: &ListenFd,
+        (sockets, staged): (&ListenFd, Option<&Staged>),
     ) -> anyhow::Result<Setup> {
         let part = match machine.map(Machine::candidacy) {
             _ if own.cache.is_some() => Part::Cache,
             Some(Candidacy::Witness) => Part::Witness,
             _ => Part::Member,
         };
+        anyhow::ensure!(
+            staged.is_none() || part == Part::Member,
+            "the data directory holds a backup, but neither a witness nor an edge cache can restore one"
+        );
         let files = CredentialFiles::of(own, machine.map(Machine::secret));
+        let drops_config = staged.map_or(own.restore_without_config, |staged| staged.without_config);
         Ok(Setup {
             own: own.clone(),
             written: Arc::new(self.written(own, machine)?),
@@ -103,12 +107,14 @@ impl Args {
             keys: Keys::open(files, part == Part::Witness)?,
             part,
             check: service::check,
-            restore_key_file: self.at_bootstrap.key_file(),
+            restore_file: staged
+                .map(|_| staging::backup_file(&own.data_dir))
+                .or_else(|| own.file_to_restore()),
             inherits_sockets: sockets.len() > 0,
             keeps_open: crate::config::closing::keeps_open(own, part)
                 .context("marking the data directory")?,
             // A custom resource, or the options of `local`, describe the new group.
-            restores_config: !own.restore_without_config && own.deployment() == Deployment::Machine,
+            restores_config: !drops_config && own.deployment() == Deployment::Machine,
         })
     }
 }
@@ -169,8 +175,8 @@ impl Member {
         await_space(config, &mut stop).await?;
         let data_dir = take_data_dir(config, &mut stop).await?;
         restore::explain(config);
-        let sockets = ListenFd::from_env();
-        let setup = args.setup(config, machine.as_ref(), &sockets)?;
+        let (sockets, staged) = (ListenFd::from_env(), Staged::find(&config.data_dir)?);
+        let setup = args.setup(config, machine.as_ref(), (&sockets, staged.as_ref()))?;
         let listener = crate::admin::server::bind(config.admin.listen).await?;
         let kind = config.service.kind();
         let metrics = Arc::new(Metrics::new(kind, &config.name, agent().commit)?);
@@ -193,8 +199,7 @@ impl Member {
         let started = started
             .await
             .with_context(|| format!("starting the {kind} service"))?;
-        let (archived, origin) =
-            restore::prepare(&args.at_bootstrap, &setup, &started.node, machine.is_some())?;
+        let (archived, origin) = args.restore.prepare(&setup, &started.node, staged)?;
         let reloads = reload::follow(hangups, args, machine.as_ref(), &started);
         let mut background = BackgroundTasks::start(Start {
             setup: &setup,

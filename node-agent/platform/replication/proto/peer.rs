@@ -167,6 +167,9 @@ pub struct Introduction {
     /// UUID of the member's group; empty if it is in none.
     #[prost(string, tag = "6")]
     pub group: ::prost::alloc::string::String,
+    /// Whether the member holds a backup from which the group is to be restored.
+    #[prost(bool, tag = "7")]
+    pub has_backup: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Founder {

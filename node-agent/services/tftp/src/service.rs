@@ -47,7 +47,7 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let (config, tftp, registry) = (&effective.config, settings::of(&effective)?, member.registry);
     let (socket, client_address) = passed_socket(&mut member, tftp.listen)?;
     let socket = socket.or_else(|| kept_port(config, tftp));
-    let (store, files) = open_files(config, tftp, member.data_dir, &replica).await?;
+    let (store, files) = open_files(member.setup, tftp, member.data_dir, &replica).await?;
     let cache = match member.cache {
         Some(terms) => Some(cache::follow(terms, tftp, (&node, &files), config).await?),
         None => None,
@@ -195,7 +195,7 @@ fn kept_port(config: &MemberConfig, tftp: &TftpSettings) -> Option<UdpSocket> {
 }
 
 async fn open_files(
-    config: &MemberConfig,
+    setup: &member::config::Setup,
     tftp: &TftpSettings,
     data_dir: &Path,
     replica: &Replica<TftpState>,
@@ -204,7 +204,7 @@ async fn open_files(
         .await
         .context("opening the content store")?;
     store.record_repairs_in(replica.repairs());
-    if let Some(backup) = &config.restore_from {
+    if let Some(backup) = &setup.restore_file {
         let content = backup.with_file_name(backup::CONTENT);
         replica.set_backup_hook(Arc::new(ContentRestorer::new(store.clone(), content)));
     }

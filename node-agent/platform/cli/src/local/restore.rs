@@ -1,12 +1,15 @@
-//! `quorate-agent restore`: verifies a backup, restores it on trial, or starts a local group from it.
+//! `quorate-agent restore`: puts a backup into a data directory, verifies it, restores it on trial, or starts a local group
+//! from it.
 
 pub mod command;
+mod into;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use backup::{BackupSelection, Exceptions, Purpose};
+use backup::{BackupSelection, Exceptions, Purpose, Selection};
+use operator_api::config::GroupKeys;
 use replication::Backup;
 
 use crate::local::directory::Directory;
@@ -23,6 +26,8 @@ pub struct RestoreArgs {
         conflicts_with_all = ["archive", "backup", "before", "to", "credentials_of_moment", "skip_files"]
     )]
     file: Option<PathBuf>,
+    #[command(flatten, next_help_heading = "Restore a group on machines")]
+    into: into::Args,
     #[command(flatten, next_help_heading = "Restore from an archive")]
     archived: BackupSelection,
     #[command(flatten)]
@@ -37,13 +42,13 @@ pub struct RestoreArgs {
     /// key.
     #[arg(long, conflicts_with = "archive", help_heading = None)]
     drop_users: bool,
-    #[command(flatten, next_help_heading = "The restored group")]
+    #[command(flatten, next_help_heading = "Restore a local group")]
     local: crate::local::Args,
 }
 
 const VERIFY_HEADING: &str = "Verify instead of restoring";
 
-/// Runs the command. Without `--check` or `--trial`, the restored group runs until Ctrl-C.
+/// Runs the command. Without `--into`, `--check` or `--trial`, the restored group runs until Ctrl-C.
 pub async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     run_with(args, None, &|_| Ok(())).await
 }
@@ -55,11 +60,11 @@ pub type Verify<'a> = &'a (dyn Fn(&Backup) -> anyhow::Result<()> + Sync);
 pub async fn run_with(args: RestoreArgs, key: Option<String>, verify: Verify<'_>) -> anyhow::Result<()> {
     let mut keys = crate::backup::reading_keys(None).await;
     keys.0.extend(key);
-    let is_encrypted = args.file.as_deref().is_some_and(backup::is_encrypted);
-    if let (Some(file), false) = (args.file.clone(), args.drop_users || is_encrypted) {
-        let backup = backup::load(&file)?;
-        backup::verify_contents_beside(&backup, &file).await?;
-        writeln!(output::stderr(), "quorate-agent: {}", backup::CREDENTIALS_OF_FILE)?;
+    if let Some(data_dir) = &args.into.data_dir {
+        return into::run(&args, data_dir, keys, verify).await;
+    }
+    if let Some(file) = args.plain_file().map(PathBuf::from) {
+        let backup = load_plain(&file).await?;
         return restore_from(args, backup, file, verify).await;
     }
     // Download below --dir: a TFTP group's files may be large, and that disk must have room for them anyway.
@@ -68,42 +73,80 @@ pub async fn run_with(args: RestoreArgs, key: Option<String>, verify: Verify<'_>
     let directory = Directory::open(args.local.dir.as_ref().map(|dir| dir.join(name)).as_deref())?;
     let file = directory.path().join("backup");
     let outcome = async {
-        match &args.file {
-            Some(sealed) if is_encrypted => {
-                backup::decrypt(
-                    sealed,
-                    args.archived.key_file(),
-                    &keys,
-                    &std::fs::File::create(&file)?,
-                )
-                .with_context(|| format!("{} cannot be restored", sealed.display()))?;
-                writeln!(output::stderr(), "quorate-agent: {}", backup::CREDENTIALS_OF_FILE)?;
-            }
-            Some(snapshot) => backup::convert_etcd_snapshot(snapshot, &file)?,
-            None => crate::progress::shown(fetch(&args, keys, &file)).await?,
-        }
+        args.obtain(args.selection(&keys), &keys, &file).await?;
         restore_from(args, backup::load(&file)?, file, verify).await
     };
     let outcome = outcome.await;
     directory.remove().and(outcome)
 }
 
-async fn fetch(args: &RestoreArgs, keys: operator_api::config::GroupKeys, file: &Path) -> anyhow::Result<()> {
-    let mut selection = args
-        .archived
-        .selection(keys)
-        .context("name a file, or an --archive")?;
-    selection.exceptions = args.exceptions.clone();
-    backup::expect_directory(&selection.from.archive.place)?;
-    let purpose = match (args.check, args.trial) {
-        (true, _) => Purpose::Check,
-        (_, true) => Purpose::Trial,
-        _ => Purpose::Restore,
-    };
-    if let Some(name) = selection.fetch(file, purpose).await? {
-        writeln!(output::stderr(), "quorate-agent: read the backup {name}").ok();
+/// Reads a file that needs no conversion, and verifies the content beside it.
+async fn load_plain(file: &Path) -> anyhow::Result<Backup> {
+    let backup = backup::load(file)?;
+    backup::verify_contents_beside(&backup, file).await?;
+    writeln!(output::stderr(), "quorate-agent: {}", backup::CREDENTIALS_OF_FILE)?;
+    Ok(backup)
+}
+
+impl RestoreArgs {
+    /// FILE, if a member can read it as it is.
+    fn plain_file(&self) -> Option<&Path> {
+        self.file
+            .as_deref()
+            .filter(|file| !self.drop_users && !backup::is_encrypted(file))
     }
-    Ok(())
+
+    fn selection(&self, keys: &GroupKeys) -> Option<Selection> {
+        let mut selection = self.archived.selection(keys.clone())?;
+        selection.exceptions = self.exceptions.clone();
+        Some(selection)
+    }
+
+    /// Writes a backup that a member can read to `to`. Returns what it has read from an archive, in words.
+    async fn obtain(
+        &self,
+        selection: Option<Selection>,
+        keys: &GroupKeys,
+        to: &Path,
+    ) -> anyhow::Result<Option<String>> {
+        match &self.file {
+            Some(sealed) if backup::is_encrypted(sealed) => {
+                backup::decrypt(
+                    sealed,
+                    self.archived.key_file(),
+                    keys,
+                    &std::fs::File::create(to)?,
+                )
+                .with_context(|| format!("{} cannot be restored", sealed.display()))?;
+                writeln!(output::stderr(), "quorate-agent: {}", backup::CREDENTIALS_OF_FILE)?;
+            }
+            Some(snapshot) if self.drop_users => backup::convert_etcd_snapshot(snapshot, to)?,
+            Some(plain) => {
+                backup::copy_contents_beside(&load_plain(plain).await?, plain, to)?;
+                std::fs::copy(plain, to).with_context(|| format!("writing {}", to.display()))?;
+            }
+            None => {
+                return self
+                    .fetch(&selection.context("name a file, or an --archive")?, to)
+                    .await;
+            }
+        }
+        Ok(None)
+    }
+
+    async fn fetch(&self, selection: &Selection, to: &Path) -> anyhow::Result<Option<String>> {
+        backup::expect_directory(&selection.from.archive.place)?;
+        let purpose = match (self.check, self.trial) {
+            (true, _) => Purpose::Check,
+            (_, true) => Purpose::Trial,
+            _ => Purpose::Restore,
+        };
+        let name = crate::progress::shown(selection.fetch(to, purpose)).await?;
+        if let Some(name) = &name {
+            writeln!(output::stderr(), "quorate-agent: read the backup {name}").ok();
+        }
+        Ok(name)
+    }
 }
 
 async fn restore_from(

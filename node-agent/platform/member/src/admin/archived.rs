@@ -1,5 +1,5 @@
 //! Fetches the archived backup from which a new group is restored. Only the member that bootstraps the group fetches
-//! it, when the admin API or the seeds trigger the bootstrap.
+//! it, when the admin API triggers the bootstrap.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,10 +19,6 @@ pub struct Archived {
     selection: Selection,
     /// Where the downloaded backup is kept until the group exists.
     file: PathBuf,
-    /// Whether a missing archive directory is an error rather than an empty archive. It is an error on a plain machine,
-    /// where the file system may not be mounted yet. It is normal in a pod, where the first backup creates the
-    /// directory on a mounted volume.
-    must_exist: bool,
     download: Mutex<Download>,
     /// Names what was downloaded.
     fetched: tokio::sync::watch::Sender<Option<String>>,
@@ -42,11 +38,10 @@ struct Download {
 
 impl Archived {
     /// Prepares the download of a backup into `file`.
-    pub fn new(selection: impl Into<Selection>, file: PathBuf, must_exist: bool) -> Self {
+    pub fn new(selection: impl Into<Selection>, file: PathBuf) -> Self {
         Self {
             selection: selection.into(),
             file,
-            must_exist,
             download: Mutex::default(),
             fetched: tokio::sync::watch::Sender::default(),
         }
@@ -83,10 +78,6 @@ impl Archived {
             return Err(failed(why));
         }
         if download.task.is_empty() {
-            if self.must_exist {
-                backup::expect_directory(&self.selection.from.archive.place)
-                    .map_err(|why| failed(&why.to_string()))?;
-            }
             let (selection, file) = (self.selection.clone(), self.file.clone());
             download.task.spawn(async move {
                 let name = selection.fetch(&file, Purpose::Restore).await?;
@@ -177,7 +168,7 @@ mod tests {
             optional,
             ..ArchivedBackup::default()
         };
-        Archived::new(from, dir.join("backup"), false)
+        Archived::new(from, dir.join("backup"))
     }
 
     #[tokio::test]
@@ -206,15 +197,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let place = dir.path().join("archive");
         assert_eq!(archived(dir.path(), true).fetch().await, Ok(Fetched::Nothing));
-        let mut on_machine = archived(dir.path(), true);
-        on_machine.must_exist = true;
-        assert!(
-            on_machine
-                .fetch()
-                .await
-                .unwrap_err()
-                .contains("mount or create it")
-        );
         std::fs::write(&place, "no directory").unwrap();
         archived(dir.path(), true).fetch().await.unwrap_err();
         std::fs::remove_file(&place).unwrap();

@@ -56,8 +56,8 @@ pub struct Setup {
     pub check: ServiceCheck,
     /// Whether a group that is restored here keeps the configuration in its backup.
     pub restores_config: bool,
-    /// Further keys for a backup file that is restored here.
-    pub restore_key_file: Option<std::path::PathBuf>,
+    /// The backup that this member restores if it bootstraps its group.
+    pub restore_file: Option<std::path::PathBuf>,
     /// Whether sockets of the parent process override the `listen` options.
     pub inherits_sockets: bool,
     /// Whether a store without a stated access is open while its group has no configuration.

@@ -214,6 +214,9 @@ pub fn read(
     Ok((config, Some(machine)))
 }
 
+/// Why a member with seeds takes no restore options.
+pub(crate) const RESTORE_IS_A_COMMAND: &str = "a restore is a command now: remove the restore options, and run `quorate-agent restore --into DATA_DIR` on one member";
+
 /// Fills in the configuration fields that are derived from the seeds, the secret and this machine's addresses. Fields
 /// that are already set stay.
 fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value>, Machine)> {
@@ -293,6 +296,12 @@ fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value
 fn take_options(
     fields: &mut Map<String, Value>,
 ) -> anyhow::Result<(Options, Map<String, Value>, LeadershipSettings)> {
+    if let Some(field) = fields
+        .keys()
+        .find(|name| name.starts_with("restore") || *name == "acceptsBackup")
+    {
+        bail!("field {}: {RESTORE_IS_A_COMMAND}", base::printable(field));
+    }
     let own = OWN_FIELDS.into_iter();
     let own = own.filter_map(|name| Some((name.to_owned(), fields.remove(name)?)));
     let mut options: Options = crate::config::file::typed(Value::Object(own.collect()))?;

@@ -65,6 +65,18 @@ pub fn options_in_backup(
     Ok(version.config.map(|config| config.document()))
 }
 
+/// Fails unless the member with these options and this secret would restore a backup with this `history`. Blocks.
+pub fn check_restore(
+    history: &ConfigHistory,
+    own: &MemberConfig,
+    secret: Option<keys::secret::Secret>,
+    restores_config: bool,
+) -> anyhow::Result<()> {
+    let keys = Keys::open(keys::CredentialFiles::of(own, secret), false)?;
+    let restored = restore(history, &keys, own, (restores_config, &AddressHolder::default()));
+    restored.map(drop).map_err(anyhow::Error::msg)
+}
+
 /// The configuration of a restored group.
 pub(super) struct Restored {
     pub(super) versions: Vec<ConfigVersion>,
@@ -256,7 +268,7 @@ fn expect_free_addresses(
     let is_taken = |address: &&String| matches!(first_taken([*address], own.interface.as_ref()), Ok(Some(_)));
     holder.after(addresses.iter().find(is_taken), Instant::now()).map_or(Ok(()), |taken| {
         Err(format!(
-            "another host has the virtual IP {taken}, so the original group may be alive: stop it and restart this member, \
+            "another host has the virtual IP {taken}, so the original group may be alive: stop it and try again, \
              or restore a copy with other addresses and --restore-without-config"
         ))
     })

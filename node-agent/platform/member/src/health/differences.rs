@@ -22,7 +22,7 @@ impl Monitor {
     /// Whether every member is reachable, and none has other file sources than this one.
     pub(super) fn are_sources_agreed(&self) -> bool {
         let files = self.0.observed.config.compared();
-        let tally = self.tally(0, |other, _| {
+        let tally = self.tally(|other, _| {
             differing(files.running.as_ref(), other)
                 .is_some_and(|options| !options.iter().any(|option| *option == "service.sources"))
         });

@@ -99,7 +99,6 @@ impl BackgroundTasks {
             })
         });
         let hooks = start.machine.as_ref().map(Machine::hooks).unwrap_or_default();
-        let seeds = start.machine.as_ref().map_or(0, |machine| machine.seeds().len());
         let tracked = super::stale_connections::gauge(registry)?;
         let holding = monitor.clone().map(|monitor| {
             let last = LastMember::new(node.clone(), live.clone(), monitor, start.read_only);
@@ -123,7 +122,7 @@ impl BackgroundTasks {
             node.enable_state_checks(build());
             monitor.register(registry)?;
             tasks.spawn(monitor.clone().run(start.are_sources_agreed));
-            tasks.spawn(config_changes::follow(live.clone(), monitor.clone(), seeds));
+            tasks.spawn(config_changes::follow(live.clone(), monitor.clone()));
         }
         if let Some((upstream, stall)) = start.started.upstream {
             let (probes, link) = ((lacks, start.started.probed), (upstream.clone(), stall));

@@ -23,8 +23,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// How long a starting member that has a leader waits for its files to be committed, before it serves clients anyway.
 const START_WAIT: Duration = Duration::from_secs(5);
-/// Replaces `START_WAIT` until all seeds have joined. They report their edits only once they have the restored data.
-const SEEDS_WAIT: Duration = Duration::from_secs(60);
 
 const HEALTH_PART: &str = "edited files";
 const ADDRESSES_HEALTH_PART: &str = "virtual IP that differs";
@@ -33,33 +31,27 @@ const OR_APPLY: &str = ", or run `quorate-agent config apply` with the file";
 /// Why the files are not in force, by how long that may last without an alarm.
 type Problems = BTreeMap<Duration, Vec<String>>;
 
-/// Returns at once in a pod, where the operator is the only writer. `seeds` is how many this machine names.
-pub(super) async fn follow(live: LiveConfig, monitor: Monitor, seeds: usize) {
+/// Returns at once in a pod, where the operator is the only writer.
+pub(super) async fn follow(live: LiveConfig, monitor: Monitor) {
     if live.effective().config.deployment() != Deployment::Pod {
-        tokio::join!(write_files(&live, &monitor, seeds), roll_back(&live, &monitor));
+        tokio::join!(write_files(&live, &monitor), roll_back(&live, &monitor));
     }
 }
 
-async fn write_files(live: &LiveConfig, monitor: &Monitor, seeds: usize) {
+async fn write_files(live: &LiveConfig, monitor: &Monitor) {
     let mut since = BTreeMap::new();
     // All members of `local` have the same files.
     let is_local = live.effective().config.deployment() == Deployment::Local;
     let mut unready_at = Instant::now();
-    // The first seed of a restored group is its only member at first, and must not decide for the others.
-    let mut awaited = (live.is_new() && seeds > 1).then_some(seeds);
     loop {
         base::next_tick(CHECK_INTERVAL).await;
-        let is_complete = awaited
-            .take_if(|seeds| have_joined(*seeds, live, monitor))
-            .is_some();
-        if is_complete || !live.node().status().ready {
+        if !live.node().status().ready {
             unready_at = Instant::now();
-        } else if unready_at.elapsed() >= awaited.map_or(START_WAIT, |_| SEEDS_WAIT) {
+        } else if unready_at.elapsed() >= START_WAIT {
             live.stop_awaiting_edits();
         }
-        let size = awaited.unwrap_or(0);
-        let mut problems = submit_edits(live, monitor, is_local, size).await;
-        let unstored = store_first(live, monitor, is_local, size).await;
+        let mut problems = submit_edits(live, monitor, is_local).await;
+        let unstored = store_first(live, monitor, is_local).await;
         for why in unstored.into_iter().chain(report_differences(live, monitor)) {
             problems.entry(GRACE).or_default().push(why);
         }
@@ -80,30 +72,12 @@ async fn write_files(live: &LiveConfig, monitor: &Monitor, seeds: usize) {
     }
 }
 
-/// Whether the group has `seeds` members with data. Learners count, because one may vote only after it has begun to serve.
-fn have_joined(seeds: usize, live: &LiveConfig, monitor: &Monitor) -> bool {
-    let (status, reports) = (live.node().status(), monitor.reports());
-    let has_data = |id| {
-        reports
-            .iter()
-            .any(|report| report.node_id == id && report.applied_index > 0)
-    };
-    let joined = status
-        .members
-        .iter()
-        .filter(|member| member.voter || status.node_id == Some(member.id) || has_data(Some(member.id)));
-    joined.count() >= seeds
-}
-
-/// Returns why the members' files cannot be stored. The group counts as having at least `size` members.
-async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool, size: usize) -> Option<String> {
+/// Returns why the members' files cannot be stored.
+async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> Option<String> {
     let own = live.compared().running.clone();
     let is_agreed = is_local
         || live.has_checked_files()
-        || own.is_some()
-            && monitor
-                .tally(size, |other, _| other.options == own)
-                .is_majority(false);
+        || own.is_some() && monitor.tally(|other, _| other.options == own).is_majority(false);
     if live.is_of_group() || !is_agreed {
         return None;
     }
@@ -141,11 +115,11 @@ fn report_differences(live: &LiveConfig, monitor: &Monitor) -> Option<String> {
     ))
 }
 
-/// Submits the edits of this member's files that have a majority. The group counts as having at least `size` members.
-async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool, size: usize) -> Problems {
+/// Submits the edits of this member's files that have a majority.
+async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> Problems {
     let (files, mut problems) = (live.compared(), Problems::new());
     for edit in &files.found.edits {
-        let tally = monitor.tally(size, |_, other| other.has(edit));
+        let tally = monitor.tally(|_, other| other.has(edit));
         let (patience, why) = match &edit.held {
             Some(why) => (GRACE, why.clone()),
             None if is_local || edit.votes.is_empty() || tally.is_majority(edit.is_urgent) => {
@@ -167,7 +141,7 @@ async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool, size
     }
     let stale = files.found.stale.iter().map(|(option, digest)| {
         // If most members are stale, no edit is on its way: a rollback or a restore has overruled the files.
-        let tally = monitor.tally(0, |_, other| other.stale.get(option) == Some(digest));
+        let tally = monitor.tally(|_, other| other.stale.get(option) == Some(digest));
         (if tally.is_majority(false) { GRACE } else { ROLLOUT }, option)
     });
     let mut differing = Problems::new();

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use backup::{Archiver, ContentSource, LocalMember, archive_id};
 use base::StateFile;
-use base::atomic::Fsync;
-use operator_api::config::{ContinuousBackup, Deployment, GroupKeys, MemberConfig};
+use operator_api::config::{ContinuousBackup, Deployment, GroupKeys};
 use operator_api::verdict::ContinuousStatus;
 use replication::{Role, Shutdown};
 use tokio::sync::watch;
@@ -149,31 +148,22 @@ impl Supervisor {
         self.measure(seen.applied_index);
     }
 
-    /// Whether the group was restored from elsewhere than its archive. If the group has no record of its origin, this
-    /// member's restore options decide, and it remembers them for a restart without them.
-    fn may_be_copy(&mut self, group: Uuid) -> bool {
+    /// Whether the group was restored from elsewhere than its archive.
+    fn may_be_copy(&self, group: Uuid) -> bool {
         let Some(options) = &self.options else {
             return false;
         };
-        let (own, place) = (self.live.own(), &options.archive.place);
-        if let Some(is_same) = self
+        match self
             .origin
             .is_from(&archive_id(&options.archive), &self.live.node().status())
         {
-            return !is_same && own.deployment() == Deployment::Machine;
+            Some(is_same) => !is_same && self.live.own().deployment() == Deployment::Machine,
+            None => [
+                CopyRecord::Of(group, options.archive.place.clone()),
+                CopyRecord::Unreadable,
+            ]
+            .contains(&self.copy),
         }
-        let current = CopyRecord::Of(group, place.clone());
-        if self.copy != current && is_restored_elsewhere(&own, options) {
-            let (file, record) = (StateFile::new(&own.data_dir, COPY_FILE), (group, place.clone()));
-            tokio::task::spawn_blocking(move || {
-                if let Err(error) = file.write(&record, Fsync::Yes) {
-                    tracing::warn!(%error, "cannot record that this group may be a copy: keep the restore options");
-                }
-            });
-            self.copy = current;
-            return true;
-        }
-        self.copy == current || self.copy == CopyRecord::Unreadable
     }
 
     /// Whether an administrator gave `continuousBackup` to this restored group, and not only to the original.
@@ -233,23 +223,14 @@ impl Supervisor {
     }
 }
 
-/// A pod's resource names its archive, whereas a machine inherits the option from the backup.
-fn is_restored_elsewhere(own: &MemberConfig, options: &ContinuousBackup) -> bool {
-    let source = own
-        .restore_archived
-        .as_ref()
-        .map(|from| archive_id(&from.archive));
-    let is_same = source == Some(archive_id(&options.archive));
-    own.deployment() == Deployment::Machine && own.restore_from.is_some() && !is_same
-}
-
 impl Drop for Supervisor {
     fn drop(&mut self) {
         self.stop_archiver.request();
     }
 }
 
-/// In the data directory: the group, and the archive that it was not restored from.
+/// In the data directory of a group that was restored before log format 13: the group, and the archive that it was not
+/// restored from.
 const COPY_FILE: &str = "restored-elsewhere.json";
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
@@ -259,19 +240,6 @@ const SAMPLES_MAX: usize = 1024;
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bucket_of_the_same_name_on_another_server_is_another_archive() {
-        let bucket = |endpoint: &str| serde_json::json!({"place": "s3://backups", "endpoint": endpoint});
-        let mut own = operator_api::config::group::placeholder(operator_api::ServiceKind::Tftp);
-        own["restoreFrom"] = "/data/backup".into();
-        own["restoreArchived"] = serde_json::json!({"archive": bucket("https://original.test/")});
-        let own: MemberConfig = serde_json::from_value(own).unwrap();
-        for (endpoint, expected) in [("https://original.test", false), ("https://mirror.test", true)] {
-            let options = ContinuousBackup::new(serde_json::from_value(bucket(endpoint)).unwrap());
-            assert_eq!(is_restored_elsewhere(&own, &options), expected, "{endpoint}");
-        }
-    }
 
     #[test]
     fn damaged_record_of_a_copy_does_not_count_as_absent() {

@@ -2,14 +2,28 @@
 
 use std::sync::Arc;
 
-use backup::BootstrapArgs;
+use backup::Selection;
 use operator_api::MemberConfig;
-use operator_api::config::Deployment;
+use operator_api::config::{Deployment, OWN_ARCHIVE_VARIABLE};
 use replication::Node;
 
 use crate::admin::Archived;
 use crate::config::Setup;
+use crate::config::machine::RESTORE_IS_A_COMMAND;
 use crate::health::{Origin, RestoreRequest};
+use crate::staging::{self, Staged};
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(super) struct Args {
+    /// The operator sets it; see [`Selection::own_place`].
+    #[arg(long, env = OWN_ARCHIVE_VARIABLE, hide = true)]
+    own_archive: Option<String>,
+    /// Always refused, with the command to use instead.
+    #[arg(long, hide = true, num_args = 0..=1, default_missing_value = "", aliases = ["archive", "restore-without-config"])]
+    #[arg(value_parser = |_: &str| Err::<String, _>(RESTORE_IS_A_COMMAND))]
+    restore: Option<String>,
+}
 
 /// Logs what the restore options will not do.
 pub(super) fn explain(config: &MemberConfig) {
@@ -25,42 +39,56 @@ pub(super) fn explain(config: &MemberConfig) {
     }
 }
 
-/// Makes the node fetch its backup from an archive, if the configuration names one, and record what it restores.
-pub(super) fn prepare(
-    args: &BootstrapArgs,
-    setup: &Setup,
-    node: &Node,
-    has_seeds: bool,
-) -> anyhow::Result<(Option<Arc<Archived>>, Origin)> {
-    let config = &setup.own;
-    let request = RestoreRequest {
-        expects_backup: args.expects_backup(config),
-        selector: args.selector(config),
-        archive: config
-            .restore_archived
-            .as_ref()
-            .map(|from| backup::archive_id(&from.archive)),
-    };
-    let origin = Origin::open(&config.data_dir, request);
-    let source = args.selection(config)?.zip(config.file_to_restore());
-    let archived = source.map(|(mut selection, file)| {
-        selection.set_group_keys(&setup.keys.of_backups());
-        Arc::new(Archived::new(selection, file, has_seeds))
-    });
-    if let Some(archived) = &archived {
-        node.fetch_backup_with(archived.clone());
-    }
-    let (source, record) = (archived.clone(), origin.clone());
-    let drops_config = !setup.restores_config && config.deployment() == Deployment::Machine;
-    node.note_restore_with(Arc::new(move |group, header| {
-        let fetched = source.as_ref().and_then(|archived| archived.describe());
-        let backup = fetched.unwrap_or_else(|| format!("a file with {}", backup::describe(header)));
-        let lacks = if drops_config {
-            ", without its configuration"
-        } else {
-            ""
+impl Args {
+    /// Tells the node where its backup comes from, and makes it record what it restores.
+    pub(super) fn prepare(
+        &self,
+        setup: &Setup,
+        node: &Node,
+        staged: Option<Staged>,
+    ) -> anyhow::Result<(Option<Arc<Archived>>, Origin)> {
+        let config = &setup.own;
+        let selection = Selection::of_member(config)?
+            .filter(|_| staged.is_none())
+            .map(|mut selection| {
+                selection.own_place.clone_from(&self.own_archive);
+                selection.set_group_keys(&setup.keys.of_backups());
+                selection
+            });
+        let request = RestoreRequest {
+            expects_backup: config.restore_from.is_some()
+                && !selection.as_ref().is_some_and(Selection::may_be_empty),
+            selector: backup::selector(config),
+            archive: match &staged {
+                Some(staged) => staged.archive.clone(),
+                None => selection
+                    .as_ref()
+                    .map(|selection| backup::archive_id(&selection.from.archive)),
+            },
         };
-        record.note(group, &format!("{backup}{lacks}"), header)
-    }));
-    Ok((archived, origin))
+        let origin = Origin::open(&config.data_dir, request);
+        let archived = selection
+            .zip(config.file_to_restore())
+            .map(|(selection, file)| Arc::new(Archived::new(selection, file)));
+        if let Some(archived) = &archived {
+            node.fetch_backup_with(archived.clone());
+        } else if staged.is_some() {
+            node.fetch_backup_with(Arc::new(staging::Source(config.data_dir.clone())));
+        }
+        let (fetched, record, staged) = (
+            archived.clone(),
+            origin.clone(),
+            staged.and_then(|staged| staged.source),
+        );
+        let lacks = match !setup.restores_config && config.deployment() == Deployment::Machine {
+            true => ", without its configuration",
+            false => "",
+        };
+        node.note_restore_with(Arc::new(move |group, header| {
+            let source = staged.clone().or_else(|| fetched.as_ref()?.describe());
+            let backup = source.unwrap_or_else(|| format!("a file with {}", backup::describe(header)));
+            record.note(group, &format!("{backup}{lacks}"), header)
+        }));
+        Ok((archived, origin))
+    }
 }

@@ -224,11 +224,7 @@ pub fn serve(
 }
 
 fn node_options(setup: &Setup, timing: Timing) -> NodeOptions {
-    let (config, own) = (&setup.own, setup.clone());
-    let read = move |file: &Path, now_ms| {
-        let keys = (own.restore_key_file.as_deref(), &own.keys.of_backups());
-        backup::read_encrypted(file, now_ms, keys, &own.own.data_dir)
-    };
+    let config = &setup.own;
     NodeOptions {
         name: config.name.clone(),
         data_dir: config.data_dir.clone(),
@@ -250,10 +246,10 @@ fn node_options(setup: &Setup, timing: Timing) -> NodeOptions {
             server_name: tls.server_name.clone(),
             optional: tls.optional,
         }),
-        restore: config.file_to_restore().map(|file| replication::RestoreFrom {
+        restore: setup.restore_file.clone().map(|file| replication::RestoreFrom {
             file,
             service: config.service.kind().name().to_owned(),
-            read: Arc::new(read),
+            read: backup::read,
         }),
     }
 }

@@ -16,10 +16,8 @@
 //! If all seeds lose their disks, they look like those of a new group. `member/discovery.rs` lets them detect the
 //! existing one.
 //!
-//! All initial members start from the same snapshot, in which all of them are voters. The first seed never acknowledges
-//! a write alone.
-//!
-//! To restore a backup, the first seed, which has the backup, bootstraps the group alone, and the others join it.
+//! All seeds are voters from the start, so the first seed never acknowledges a write alone. The seed that holds a backup
+//! takes the first seed's part. Only it starts with a snapshot, which Raft must bring to a majority before anything commits.
 //!
 //! No group is bootstrapped twice, nor over a trace of another.
 
@@ -47,7 +45,6 @@ use crate::member::remains::Cause;
 use crate::membership::bootstrap::announce::call_seeds;
 use crate::membership::bootstrap::client::{Client, call_seed, introduction};
 use crate::membership::bootstrap::seed_survey::SeedSurvey;
-use crate::membership::initialize::initialize;
 use crate::membership::join::become_member;
 use crate::membership::step::{CHANGE_TIMEOUT, QUERY_TIMEOUT};
 use crate::raft::running::Running;
@@ -110,12 +107,8 @@ pub(crate) async fn survey(member: &Member) -> Option<SeedSurvey> {
     })
 }
 
-/// Bootstraps the group, as its first seed.
+/// Bootstraps the group with all seeds.
 pub(crate) async fn bootstrap(member: &Arc<Member>, seeds: &SeedSurvey) -> Result<(), String> {
-    if member.options.restore.is_some() {
-        let initialized = initialize(member, member.platform.new_uuid()).await;
-        return initialized.map(drop).map_err(|error| error.to_string());
-    }
     let others = seeds.responses.clone().into_iter();
     let others = others
         .filter_map(|(seed, response)| Some((seed, response.ok()?)))

@@ -1,4 +1,4 @@
-//! Bootstraps a group with a single voter, either empty or restored from a backup.
+//! Bootstraps a group with a single voter, and reads the backup that a new group is restored from.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -20,55 +20,114 @@ use crate::raft::state_machine::Machine;
 use crate::storage::backup::{Backup, BackupHook, Fetched, RestoreFrom};
 use crate::storage::data_dir::StoredIdentity;
 use crate::storage::snapshot::StateView;
+use crate::storage::types::MemberNode;
 
 /// The node id of the first member of an empty group. All other node ids are indexes of later log entries, which are
 /// greater.
-const FIRST_NODE_ID: NodeId = 1;
+pub(super) const FIRST_NODE_ID: NodeId = 1;
 
 /// Makes this member the only voter of a new group.
 pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<Identity, MembershipError> {
     if !is_cache(group_id) {
         member.may_bootstrap().map_err(MembershipError::Invalid)?;
     }
-    let (group_id, node_id, snapshot) = match fetch_backup(member).await? {
-        None => (group_id, FIRST_NODE_ID, None),
-        Some(from) => {
-            let now = member.platform.unix_ms();
-            let (mut backup, state) =
-                read(member.applied.clone(), member.backup_hook(), from.clone(), now).await?;
-            let group_id = in_lineage_of(backup.header.group_id, group_id);
-            let config = restored_config(member, backup.state.config.clone()).await?;
-            if let Some(note) = member.hooks.note_restore.get().cloned() {
-                let header = backup.header.clone();
-                let noted = blocking(move || note(group_id, &header)).await.flatten();
-                noted.map_err(|error| {
-                    MembershipError::Invalid(format!("cannot record the restore: {error}"))
-                })?;
-            }
-            backup.header.index = backup.header.next_index(now);
-            let (header, state) = (&backup.header, (config, state));
-            info!(
-                file = %from.file.display(),
-                from_group = %header.group_id,
-                index = header.index,
-                "restoring a group from a backup"
-            );
-            let voters = BTreeMap::from([(header.first_node_id(), member.own_node())]);
-            let mut snapshot = StateView::of_new_group(header.index, backup.clock_ms(), state, voters)
-                .map_err(|error| MembershipError::Invalid(format!("the backup cannot be used: {error}")))?;
-            snapshot.facts.wall_offset_ms = backup.state.wall_offset_ms;
-            (group_id, header.first_node_id(), Some(snapshot))
-        }
-    };
+    if let Some(restored) = Restored::read(member, group_id, 1).await? {
+        let node_id = restored.first_node_id;
+        return restored
+            .begin(member, node_id, BTreeMap::from([(node_id, member.own_node())]))
+            .await;
+    }
+    begin(
+        member,
+        Identity {
+            group_id,
+            node_id: FIRST_NODE_ID,
+        },
+        None,
+    )
+    .await
+}
+
+async fn begin(
+    member: &Arc<Member>,
+    identity: Identity,
+    snapshot: Option<StateView>,
+) -> Result<Identity, MembershipError> {
     let stored = StoredIdentity {
-        identity: Identity { group_id, node_id },
+        identity,
         is_bootstrapping: true,
     };
     become_member(member, stored, snapshot).await?;
     if let Some(source) = member.hooks.backup_source.get() {
         source.discard();
     }
-    Ok(stored.identity)
+    Ok(identity)
+}
+
+/// The first state of a restored group.
+pub(super) struct Restored {
+    pub(super) group_id: Uuid,
+    /// The voters count from here. Later members get the indexes of later entries, which are greater.
+    pub(super) first_node_id: NodeId,
+    backup: Backup,
+    state: (ConfigHistory, Frozen),
+}
+
+impl Restored {
+    /// Reads the member's backup for a group with this many `voters`; `None` if the group starts empty.
+    pub(super) async fn read(
+        member: &Member,
+        group_id: Uuid,
+        voters: usize,
+    ) -> Result<Option<Self>, MembershipError> {
+        let Some(from) = fetch_backup(member).await? else {
+            return Ok(None);
+        };
+        let now = member.platform.unix_ms();
+        let (mut backup, state) =
+            read(member.applied.clone(), member.backup_hook(), from.clone(), now).await?;
+        let group_id = in_lineage_of(backup.header.group_id, group_id);
+        let config = restored_config(member, backup.state.config.clone()).await?;
+        if let Some(note) = member.hooks.note_restore.get().cloned() {
+            let header = backup.header.clone();
+            let noted = blocking(move || note(group_id, &header)).await.flatten();
+            noted.map_err(|error| MembershipError::Invalid(format!("cannot record the restore: {error}")))?;
+        }
+        backup.header.index = backup.header.next_index(now);
+        let first_node_id = backup.header.first_node_id();
+        backup.header.index += voters as u64 - 1;
+        info!(
+            file = %from.file.display(),
+            from_group = %backup.header.group_id,
+            index = backup.header.index,
+            "restoring a group from a backup"
+        );
+        Ok(Some(Self {
+            group_id,
+            first_node_id,
+            backup,
+            state: (config, state),
+        }))
+    }
+
+    /// Starts the member as the one of the `voters` that has `node_id`.
+    pub(super) async fn begin(
+        self,
+        member: &Arc<Member>,
+        node_id: NodeId,
+        voters: BTreeMap<NodeId, MemberNode>,
+    ) -> Result<Identity, MembershipError> {
+        let Self {
+            group_id,
+            backup,
+            state,
+            ..
+        } = self;
+        let mut snapshot = StateView::of_new_group(backup.header.index, backup.clock_ms(), state, voters)
+            .map_err(|error| MembershipError::Invalid(format!("the backup cannot be used: {error}")))?;
+        snapshot.facts.wall_offset_ms = backup.state.wall_offset_ms;
+        begin(member, Identity { group_id, node_id }, Some(snapshot)).await
+    }
 }
 
 /// The configuration that a group begins with, given that in its backup.

@@ -89,10 +89,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
             ));
         }
         if self.member.options.restore.is_some() {
-            let first = &seeds.addresses()[0];
-            return Err(Status::failed_precondition(format!(
-                "this seed is set to restore a backup, but only the first seed can do that: restore the backup on {first}"
-            )));
+            return Err(Status::failed_precondition("this seed holds a backup to restore"));
         }
         let allowed = self.bootstrap()?.sightings.allow_bootstrap();
         let allowed = allowed.and_then(|()| self.member.may_bootstrap());

@@ -298,22 +298,14 @@ impl BackupCheck {
 }
 
 /// The backup from which a new group is restored.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct RestoreFrom {
     /// Path of the file to pass to `read`.
     pub file: PathBuf,
     /// Name of the service that the backup must belong to.
     pub service: String,
-    /// Reads the file, like a [`ReadBackup`].
-    pub read: Arc<ReadBackupWith>,
-}
-
-type ReadBackupWith = dyn Fn(&Path, u64) -> Result<Backup, BackupError> + Send + Sync;
-
-impl std::fmt::Debug for RestoreFrom {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("RestoreFrom").field(&self.file).finish()
-    }
+    /// Reads the file.
+    pub read: ReadBackup,
 }
 
 /// Reads the file from which a new group is restored. The second argument is the current time in milliseconds since the

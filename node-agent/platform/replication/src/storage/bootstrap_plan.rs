@@ -48,8 +48,13 @@ impl BootstrapPlan {
 
     /// Whether the initial members have distinct node ids that no later member can get.
     pub(crate) fn is_sound(&self) -> bool {
-        let ids = self.members.iter().map(|initial| initial.node_id);
-        self.members.len() <= Seeds::MAX && ids.eq(1..=self.members.len() as u64)
+        let follows = |pair: &[InitialMember]| pair[0].node_id.checked_add(1) == Some(pair[1].node_id);
+        self.members.len() <= Seeds::MAX && self.members.windows(2).all(follows)
+    }
+
+    /// Whether the group is restored from a backup, whose last index its node ids follow.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.members.first().is_some_and(|first| first.node_id > 1)
     }
 
     pub(crate) fn voters(&self) -> BTreeMap<NodeId, MemberNode> {

@@ -365,10 +365,10 @@ impl World {
         let of_moment = !matches!(selection.to, Some(Revision(_))) && self.random.random_bool(0.2);
         selection.exceptions.credentials_of_moment = of_moment;
         let latest = (current, self.end(current));
-        selection.is_stored = self.truth.len().is_multiple_of(2);
+        selection.replaces_group = self.truth.len().is_multiple_of(2);
         // The indexes of one group share their upper half; see `World::bootstrap`.
         let is_left_over =
-            selection.is_stored && selection.name().is_none() && moment.1 >> 32 != latest.1 >> 32;
+            selection.replaces_group && selection.name().is_none() && moment.1 >> 32 != latest.1 >> 32;
         let knows_users = of_moment || self.reaches(latest.0, latest.1);
         let restored = match self.restore(&selection).await {
             Ok(restored) => restored,

@@ -17,7 +17,7 @@ use crate::output;
 pub struct Args {
     #[command(flatten)]
     restore: super::RestoreArgs,
-    /// The secret of the backup's group, which decrypts the backup. With --check or --trial, it also prints the group's options.
+    /// The secret of the backup's group, which decrypts the backup. With --into, --check or --trial, it also prints the group's options.
     #[arg(long, value_name = "FILE", help_heading = super::VERIFY_HEADING)]
     secret_file: Option<PathBuf>,
 }

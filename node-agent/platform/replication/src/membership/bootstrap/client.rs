@@ -26,6 +26,7 @@ pub(crate) fn introduction(member: &Member, seeds: &Seeds) -> Introduction {
             .running()
             .map(|running| running.identity.group_id.to_string())
             .unwrap_or_default(),
+        has_backup: member.options.restore.is_some(),
     }
 }
 

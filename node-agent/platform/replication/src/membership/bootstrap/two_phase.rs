@@ -8,9 +8,10 @@ use tracing::info;
 use uuid::Uuid;
 
 use crate::contract::errors::MembershipError;
-use crate::contract::group::Identity;
+use crate::contract::group::{Identity, NodeId};
 use crate::member::Member;
 use crate::membership::bootstrap::client::{Client, call_seed};
+use crate::membership::initialize::{FIRST_NODE_ID, Restored};
 use crate::membership::join::adopt_identity;
 use crate::membership::step::{CHANGE_TIMEOUT, invalid, take};
 use crate::storage::bootstrap_plan::{BootstrapPlan, FIRST_INDEX, InitialMember};
@@ -18,14 +19,16 @@ use crate::storage::data_dir::StoredIdentity;
 use crate::storage::snapshot::StateView;
 use crate::transport::proto::{self, Introduction};
 
-/// Builds the bootstrap plan: the seeds get node ids from 1 upwards, in the order of their addresses.
-fn plan_for(group_id: Uuid, seeds: &BTreeMap<String, Introduction>) -> BootstrapPlan {
-    let members = (1..).zip(seeds.values()).map(|(node_id, seed)| InitialMember {
-        node_id,
-        name: seed.name.clone(),
-        peer_address: seed.peer_address.clone(),
-        admin_address: seed.admin_address.clone(),
-    });
+/// Builds the bootstrap plan: the seeds get node ids from `first` upwards, in the order of their addresses.
+fn plan_for(group_id: Uuid, first: NodeId, seeds: &BTreeMap<String, Introduction>) -> BootstrapPlan {
+    let members = (first..)
+        .zip(seeds.values())
+        .map(|(node_id, seed)| InitialMember {
+            node_id,
+            name: seed.name.clone(),
+            peer_address: seed.peer_address.clone(),
+            admin_address: seed.admin_address.clone(),
+        });
     BootstrapPlan {
         group_id,
         members: members.collect(),
@@ -73,9 +76,17 @@ pub(super) async fn bootstrap(
 ) -> Result<(), String> {
     let mut seeds = others.clone();
     seeds.insert(own.peer_address.clone(), own);
+    let restored = Restored::read(member, member.platform.new_uuid(), seeds.len()).await;
+    if let Some(restored) = restored.map_err(|error| error.to_string())? {
+        let plan = plan_for(restored.group_id, restored.first_node_id, &seeds);
+        prepare(member, &plan, &others).await?;
+        let node_id = plan.node_id(&member.own_node()).ok_or("this member is no seed")?;
+        let begun = restored.begin(member, node_id, plan.voters()).await;
+        return begun.map(drop).map_err(|error| error.to_string());
+    }
     let stored = take(member, |member| async move {
         // After a restart, reuse the stored plan, unless a seed has changed its name.
-        let of = |group_id| plan_for(group_id, &seeds);
+        let of = |group_id| plan_for(group_id, FIRST_NODE_ID, &seeds);
         let known = member.data.bootstrap_plan().map_err(|error| invalid(&error))?;
         let plan = match known {
             Some(known) if known == of(known.group_id) => return Ok(known),
@@ -88,7 +99,17 @@ pub(super) async fn bootstrap(
         Ok(plan)
     });
     let plan = stored.await.map_err(|error| error.to_string())?;
-    let sent = &proto::Founding::from(&plan);
+    prepare(member, &plan, &others).await?;
+    begin(member, plan.group_id).await
+}
+
+/// Has the other seeds store the plan.
+async fn prepare(
+    member: &Member,
+    plan: &BootstrapPlan,
+    others: &BTreeMap<String, Introduction>,
+) -> Result<(), String> {
+    let sent = &proto::Founding::from(plan);
     let asked = others.keys().map(|seed| async move {
         let call = async |mut client: Client| client.prepare(sent.clone()).await;
         let stored = call_seed(member, seed, CHANGE_TIMEOUT, call).await;
@@ -96,7 +117,7 @@ pub(super) async fn bootstrap(
     });
     join_all(asked).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     info!(group = %plan.group_id, "all seeds are ready; bootstrapping the group");
-    begin(member, plan.group_id).await
+    Ok(())
 }
 
 /// Starts as an initial member of `group`, if the stored plan is still for that group.
@@ -116,15 +137,21 @@ pub(crate) async fn begin(member: &Arc<Member>, group: Uuid) -> Result<(), Strin
         // Nothing has been applied yet, so this initial state is the same on every member.
         let empty = member.applied.view();
         let state = (empty.config, empty.state);
-        let snapshot = StateView::of_new_group(FIRST_INDEX, empty.clock_ms, state, plan.voters());
+        let snapshot = (!plan.is_restored())
+            .then(|| StateView::of_new_group(FIRST_INDEX, empty.clock_ms, state, plan.voters()));
         let stored = StoredIdentity {
             identity: Identity {
                 group_id: group,
                 node_id,
             },
-            is_bootstrapping: true,
+            is_bootstrapping: snapshot.is_some(),
         };
-        adopt_identity(&member, stored, Some(snapshot.map_err(|error| invalid(&error))?)).await
+        adopt_identity(
+            &member,
+            stored,
+            snapshot.transpose().map_err(|error| invalid(&error))?,
+        )
+        .await
     });
     begun.await.map_err(|error| error.to_string())
 }
@@ -141,7 +168,7 @@ mod tests {
             ..Introduction::default()
         };
         let seeds = ["a", "b"].map(|name| (format!("{name}:1"), seed(name)));
-        plan_for(Uuid::from_u128(7), &seeds.into())
+        plan_for(Uuid::from_u128(7), FIRST_NODE_ID, &seeds.into())
     }
 
     #[test]

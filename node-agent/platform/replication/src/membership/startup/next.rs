@@ -27,7 +27,7 @@ pub(super) enum Next<'a> {
     Idle,
     /// Wait for the seeds, for this reason.
     Wait(String),
-    /// All seeds respond, none is in a group, and this member is the first seed: bootstrap the group.
+    /// All seeds respond, none is in a group, and this member holds the backup, or else is the first seed: bootstrap the group.
     Bootstrap(&'a SeedSurvey),
     /// The group from this member's stored plan now exists: start as one of its initial members.
     Begin { group: Uuid },
@@ -95,6 +95,10 @@ fn as_new_member(seeds: &SeedSurvey) -> Next<'_> {
     }
     if let Some((seed, other)) = answered().find(|(_, other)| !other.group.is_empty()) {
         return match Uuid::parse_str(&other.group) {
+            _ if own.has_backup => Next::Wait(format!(
+                "this member holds a backup to restore, but {seed} is in a group: empty the data directory of that \
+                 group's members, or this one to join them"
+            )),
             Ok(group) if stored == Some(group) => Next::Begin { group },
             Ok(group) => Next::Join { own, at: seed, group },
             Err(_) => Next::Wait(format!(
@@ -109,6 +113,18 @@ fn as_new_member(seeds: &SeedSurvey) -> Next<'_> {
     {
         return Next::Wait(format!("waiting for {seed}: {why}"));
     }
+    without_group(seeds)
+}
+
+/// The step once all seeds have responded, and none is in a group.
+fn without_group(seeds: &SeedSurvey) -> Next<'_> {
+    let own = &seeds.own;
+    let answered = || {
+        seeds
+            .responses
+            .iter()
+            .filter_map(|(seed, answer)| Some((seed, answer.as_ref().ok()?)))
+    };
     if let Err(why) = &seeds.disk_allows_bootstrap {
         return Next::Wait(why.clone());
     }
@@ -121,7 +137,19 @@ fn as_new_member(seeds: &SeedSurvey) -> Next<'_> {
             other.seeds.join(", ")
         ));
     }
-    match own.seeds.first() {
+    let holder = answered()
+        .find(|(_, other)| other.has_backup)
+        .map(|(seed, _)| seed);
+    let first = match (own.has_backup, holder) {
+        (true, Some(seed)) => {
+            return Next::Wait(format!(
+                "{seed} holds a backup to restore too: empty the data directory of all but one"
+            ));
+        }
+        (true, None) => Some(&own.peer_address),
+        (false, holder) => holder.or(own.seeds.first()),
+    };
+    match first {
         Some(first) if *first == own.peer_address => seeds
             .sightings_allow_bootstrap
             .clone()
@@ -175,6 +203,7 @@ mod tests {
             admin_address: String::new(),
             seeds: (1..=3).map(|seed| format!("m{seed}:1")).collect(),
             group: group.to_owned(),
+            has_backup: false,
         }
     }
 
@@ -217,6 +246,35 @@ mod tests {
             &decide(1, None, [Ok(member(2, "")), Err("refused".to_owned())]),
             "m3:1: refused",
         );
+    }
+
+    #[test]
+    fn with_backups_only_their_one_holder_bootstraps_and_no_holder_joins_a_group() {
+        for (holders, own, group) in (0..8).flat_map(|holders| {
+            (1..=3).flat_map(move |own| [String::new(), GROUP.to_string()].map(|group| (holders, own, group)))
+        }) {
+            let holds = |number: usize| holders >> (number - 1) & 1 == 1;
+            let others = (1..=3).filter(|number| *number != own).map(|number| {
+                Ok(Introduction {
+                    has_backup: holds(number),
+                    ..member(number, &group)
+                })
+            });
+            let mut survey = seed_survey(own, None, others);
+            survey.own.has_backup = holds(own);
+            let step = next(Some(&survey), None);
+            let is_chosen = holders == 1 << (own - 1) || holders == 0 && own == 1;
+            assert_eq!(
+                matches!(step, Next::Bootstrap(_)),
+                is_chosen && group.is_empty(),
+                "{survey:?}"
+            );
+            assert_eq!(
+                matches!(step, Next::Join { .. }),
+                !holds(own) && !group.is_empty(),
+                "{survey:?}"
+            );
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ pub(super) fn restored(bytes: &[u8]) -> Group {
     group.restore = Some(RestoreFrom {
         file,
         service: "ledger".to_owned(),
-        read: Arc::new(|file, _| Backup::read(file)),
+        read: |file, _| Backup::read(file),
     });
     group
 }
