@@ -37,9 +37,9 @@ impl Lost {
     pub(crate) fn between(before: (&Value, &Validated), after: (&Value, &Validated)) -> Vec<Self> {
         let [current, next] = [before.1, after.1].map(|group| GroupConfig::of_whole_file(&group.agent));
         let mut lost = Self::of((before.0, &current), (after.0, &next));
-        // A closed store has these fields by default. Only `access` takes a default away, and that states it.
+        // A closed store has these fields by default. If `access` takes a default away, that states it.
         lost.retain(|Self(lapse)| match lapse.field.as_str() {
-            "tokens" => at(before.0, "tokens").is_some(),
+            "tokens" => at(before.0, "tokens").is_some() || after.0["access"] == "Closed",
             "clientTls" => after.0["access"] != "Closed",
             _ => true,
         });

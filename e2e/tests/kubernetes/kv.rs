@@ -73,7 +73,7 @@ fn bare_store_admits_only_its_first_user_and_an_open_one_is_held_until_it_states
 -> anyhow::Result<()> {
     ClusterTest::shared("kv-closed").run(|space, _operator| {
         let spec = json!({"access": null, "replicas": 1, "drainSeconds": 0});
-        let store = KvCluster::apply(space, "store", &manifest("KvCluster", "store", &spec))?;
+        KvCluster::apply(space, "store", &manifest("KvCluster", "store", &spec))?;
         let mount = |pod: &mut serde_json::Value| {
             pod["volumes"] = json!([{"name": "kv", "secret": {"secretName": "store-app"}}]);
             pod["containers"][0]["volumeMounts"] = json!([{"name": "kv", "mountPath": "/kv"}]);
@@ -112,8 +112,26 @@ fn bare_store_admits_only_its_first_user_and_an_open_one_is_held_until_it_states
         stranger::try_store(&[2390, 2391].map(|port| format!("{pod}:{port}")))?;
         ensure!(kv("range")? == before);
 
+        let secret = |key| {
+            space.kubectl(&[
+                "get",
+                "secret/store-app",
+                &format!("-o=go-template={{{{.data.{key} | base64decode}}}}"),
+            ])
+        };
+        let password = secret("token")?;
+        space.kubectl(&["delete", "kvcluster/store", "--cascade=foreground"])?;
+        let store = KvCluster::apply(space, "store", &manifest("KvCluster", "store", &spec))?;
+        let as_before = format!("--insecure --oauth2-bearer {password} https://store");
+        eventually("the former password works", DEADLINE, || took(&put(&as_before)?))?;
+
         store.change(&json!({"access": "Open"}))?;
         eventually("a stranger writes", DEADLINE, || took(&put("http://store")?))?;
+        eventually("the first user's Secret has the plain URL", DEADLINE, || {
+            let url = secret("ETCDCTL_ENDPOINTS")?;
+            ensure!(url.starts_with("http://"), "{url}");
+            Ok(())
+        })?;
         space.patch("kvcluster", "store", &json!({"spec": {"access": null}}))?;
         space.await_object("kvcluster", "store", DEADLINE, |store| {
             ensure!(store["status"].to_string().contains("set `access`"), "{store}");

@@ -7,6 +7,7 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use kube::api::{DynamicObject, PostParams};
 use kube::{Api, Client, ResourceExt};
+use operator_api::ServiceKind;
 use serde_json::json;
 
 use crate::backup::{self, Header};
@@ -112,6 +113,10 @@ async fn create_like(client: &Client, (kind, other): FoundResource, name: &str) 
     let mut new = DynamicObject::new(name, &gather::resource(kind));
     let mut spec = other.data["spec"].clone();
     spec["restoreFrom"] = json!({"type": "Upload"});
+    if kind.service == ServiceKind::Kv && spec["access"].is_null() {
+        // A restore from a file must state it.
+        spec["access"] = "Closed".into();
+    }
     // Do not copy the node port: two Services cannot use the same one.
     if let Some(service) = spec["service"].as_object_mut() {
         service.remove("nodePort");
@@ -156,6 +161,23 @@ async fn send(client: &Client, (kind, resource): &FoundResource, bytes: &Bytes) 
                 return Ok(first_member);
             }
             Err(error) => last = Some(error),
+        }
+        let api: Api<DynamicObject> =
+            Api::namespaced_with(client.clone(), &namespace, &gather::resource(kind));
+        let status = api
+            .get(&name)
+            .await
+            .map(|found| found.data["status"].clone())
+            .unwrap_or_default();
+        let mut conditions = status["conditions"].as_array().into_iter().flatten();
+        if let Some(stalled) = conditions
+            .find(|one| one["type"] == "Stalled" && one["status"] == "True" && one["reason"] == "InvalidSpec")
+        {
+            bail!(
+                "{}/{name} is stalled: {}",
+                kind.kind,
+                stalled["message"].as_str().unwrap_or_default()
+            );
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

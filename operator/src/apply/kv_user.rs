@@ -50,7 +50,7 @@ pub(crate) async fn read(client: &Client, user: &KvUser) -> Result<Option<Secret
         .any(|owner| owner.kind == "KvUser" && owner.name == name);
     let whose = match is_of_predecessor {
         true => "belongs to a former KvUser of this name: waiting for its deletion",
-        false => "exists and is not this KvUser's: give the KvUser another name",
+        false => "exists and is not this KvUser's: give one of them another name",
     };
     Err(Apply::NotOurs(NotOurs {
         kind: "Secret".to_owned(),

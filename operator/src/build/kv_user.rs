@@ -32,11 +32,12 @@ const FORMER_ROTATION_ANNOTATION: &str = "quorate.dev/former-rotation";
 const ROTATED_ANNOTATION: &str = "quorate.dev/rotated-at";
 
 /// The user of a store that names no credentials. It may write all keys. The operator only creates it, so an administrator
-/// may change it.
+/// may change it. It stays for as long as the store's volumes do, so that its applications keep their password.
 pub(crate) fn default(group: &Validated) -> KvUser {
     let store = &group.names.resource;
+    let owners = Vec::from_iter((!group.storage.is_kept()).then_some(&group.owner));
     let user = serde_json::json!({
-        "metadata": {"name": default_user(store), "namespace": group.names.namespace, "ownerReferences": [group.owner]},
+        "metadata": {"name": default_user(store), "namespace": group.names.namespace, "ownerReferences": owners},
         "spec": {"cluster": {"name": store}, "grants": [{"prefix": "", "access": "Write"}]},
     });
     serde_json::from_value(user).expect("these fields are a KvUser")

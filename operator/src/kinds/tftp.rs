@@ -56,14 +56,16 @@ impl Group for TftpCluster {
     }
 
     fn flaw(&self) -> Option<String> {
-        let names = self.spec.names.iter().map(|rule| &rule.from);
-        let mut networks = names.chain(self.spec.uploads.iter().map(|rule| &rule.from));
-        if self.group().service.external_traffic_policy == Some(ExternalTrafficPolicy::Cluster)
-            && networks.any(|from| !from.is_empty())
+        let by_address = |to: &String| to.contains("$address") || to.contains("${address");
+        let (mut names, mut uploads) = (self.spec.names.iter(), self.spec.uploads.iter());
+        let needs_address = names.any(|rule| !rule.from.is_empty() || rule.to.iter().any(by_address))
+            || uploads.any(|rule| !rule.from.is_empty() || !rule.public && !rule.write_only);
+        if needs_address
+            && self.group().service.external_traffic_policy == Some(ExternalTrafficPolicy::Cluster)
         {
             return Some(
-                "a rule has `from`, but with `service.externalTrafficPolicy: Cluster` members see a node's address instead \
-                 of the client's: remove that field"
+                "with `service.externalTrafficPolicy: Cluster` members see a node's address instead of the client's, which \
+                 `from`, `${address}` and uploads that are neither `public` nor `writeOnly` need: remove that field"
                     .to_owned(),
             );
         }
@@ -299,7 +301,24 @@ mod tests {
                 Some(Some("Local"))
             );
             assert_eq!(policy(json!({rules: rule, "service": hiding})), None);
-            assert_eq!(policy(json!({"service": hiding})), Some(Some("Cluster")));
+            for (spec, is_valid) in [
+                (json!({"service": hiding}), true),
+                (
+                    json!({"service": hiding, "uploads": [{"public": true}, {"prefix": "a/", "writeOnly": true}]}),
+                    true,
+                ),
+                (json!({"service": hiding, "uploads": [{"prefix": "a/"}]}), false),
+                (
+                    json!({"service": hiding, "names": [{"pattern": "a", "to": ["${address}"]}]}),
+                    false,
+                ),
+            ] {
+                assert_eq!(
+                    policy(spec.clone()),
+                    is_valid.then_some(Some("Cluster")),
+                    "{spec}"
+                );
+            }
         }
     }
 

@@ -165,7 +165,8 @@ impl<K: Group> GroupReconciler<'_, K> {
         let (entries, standing) = match records::whole(resource) {
             Err(standing) => refused(standing),
             // Closing the store here would lock out its other clients, and deleting the last user would open it again.
-            Ok(_) if !is_closed => refused(Standing::Stalled(
+            // The first user's Secret still tells its applications where the store is.
+            Ok(_) if !is_closed && name != default_user(store) => refused(Standing::Stalled(
                 "StoreIsOpen",
                 format!("the KvCluster {store} admits every client: set its `access` to `Closed`"),
             )),
@@ -208,7 +209,10 @@ impl<K: Group> GroupReconciler<'_, K> {
         let (client, uid) = (&self.context.shared.client, user.uid().unwrap_or_default());
         let (url, ca) = (
             endpoints::of_service(self.group),
-            memory.server_ca.clone().and_then(|(ca, _)| ca),
+            self.resource
+                .server_certificate()
+                .and(memory.server_ca.clone())
+                .and_then(|(ca, _)| ca),
         );
         let next = |found| {
             let next = credentials(found, &user.spec, Timestamp::now().as_second(), token);

@@ -218,8 +218,8 @@ fn expect_closed(label: &Label, present: &GroupConfig, is_archived: bool) -> Res
     };
     label.required.iter().find(|option| !is_set(option)).map_or(Ok(()), |option| {
         Err(format!(
-            "the new group would lack {}, which protected the backup's data: add it to the resource, to the options of \
-             `local`, or to the members' files{}",
+            "the new group would lack {}, which protected the backup's data: add it to the options of `local` or to the \
+             members' files{}, or give the resource its former `access` and restrictions",
             base::printable(option),
             if is_archived && !client_cas::OPTIONS.contains(&option.as_str()) { " with --restore-without-config" } else { "" }
         ))

@@ -136,6 +136,9 @@ impl Add {
         ]);
         if let Some(file) = ca_file {
             variables.insert("ETCDCTL_CACERT", std::path::absolute(file)?.display().to_string());
+        } else if store.urls.iter().any(|url| url.starts_with("https:")) {
+            let hint = "set ETCDCTL_CACERT to the CA of the store's certificate; on Kubernetes, that is ca.crt in a KvUser's Secret";
+            writeln!(output::stderr(), "note: {hint}")?;
         }
         Ok(variables)
     }
