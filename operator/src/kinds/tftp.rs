@@ -58,7 +58,8 @@ impl Group for TftpCluster {
     fn flaw(&self) -> Option<String> {
         let by_address = |to: &String| to.contains("$address") || to.contains("${address");
         let (mut names, mut uploads) = (self.spec.names.iter(), self.spec.uploads.iter());
-        let needs_address = names.any(|rule| !rule.from.is_empty() || rule.to.iter().any(by_address))
+        let needs_address = names
+            .any(|rule| !rule.from.is_empty() || rule.to.iter().flatten().any(by_address))
             || uploads.any(|rule| !rule.from.is_empty() || !rule.public && !rule.write_only);
         if needs_address
             && self.group().service.external_traffic_policy == Some(ExternalTrafficPolicy::Cluster)
