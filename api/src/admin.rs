@@ -3,11 +3,14 @@
 pub mod boot;
 pub mod config;
 pub mod devices;
+mod difference;
 pub mod hub;
 pub mod tokens;
 pub mod trash;
 
 use serde::{Deserialize, Serialize};
+
+pub use difference::Difference;
 
 use crate::config::ServiceKind;
 use crate::verdict::Verdict;

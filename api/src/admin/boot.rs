@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::Difference;
+
 /// Maximum number of devices in a page, and of edits in a request.
 pub const PAGE_DEVICES_MAX: usize = 500;
 /// Maximum size of a request in bytes: room for that many devices with the largest variables.
@@ -48,6 +50,10 @@ pub struct BootDevice {
     pub variables: Option<BTreeMap<String, String>>,
     /// What it boots; `None` for the default profile.
     pub assignment: Option<BootAssignment>,
+    /// The number of its last installation; 0 if there was none.
+    pub installation: u32,
+    /// What that installer has reported.
+    pub end: Option<InstallationEnd>,
     /// How far its latest boot has come; `None` if the members remember none.
     pub stage: Option<BootStage>,
     /// Set if a Kubernetes resource has created the device.
@@ -73,11 +79,21 @@ pub struct BootAssignment {
     pub waiting: Option<String>,
 }
 
+/// An installer's request for `done_url` or `failed_url`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct InstallationEnd {
+    /// Whether it was `done_url`.
+    pub done: bool,
+    /// In milliseconds since the Unix epoch.
+    pub unix_ms: u64,
+}
+
 /// How far a boot has come.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BootStage {
-    /// `offered`, `loading`, `started`, `local`, `failed`, `conflict` or `expired`.
+    /// `offered`, `loading`, `started`, `installed`, `local`, `failed`, `conflict` or `expired`.
     pub stage: String,
     /// Why the device has not booted its profile. Empty otherwise.
     pub reason: String,
@@ -127,18 +143,6 @@ pub struct Marked<T> {
     pub installs: bool,
 }
 
-/// [`EditsOnTerms`] without any terms.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-pub struct DeviceEdits {
-    /// At most [`PAGE_DEVICES_MAX`] edits, which are made in this order.
-    pub edits: Vec<DeviceEdit>,
-    /// A random number. A retry with the same number does not arm a one-time boot again.
-    pub request_id: Option<u64>,
-    /// Whether to report the results without changing anything.
-    pub dry_run: bool,
-}
-
 /// A change of one device. A field that is left out stays as it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -157,10 +161,13 @@ pub struct DeviceEdit {
     pub variables: BTreeMap<String, Option<String>>,
     /// What happens to its assignment.
     pub action: DeviceAction,
-    /// For `assign` and `import`: a profile's name, `local` or `raspberry-pi`.
+    /// For `assign`: a profile's name, `local` or `raspberry-pi`.
     pub profile: Option<String>,
-    /// For `assign` and `import`: whether the profile is for one boot.
+    /// For `assign`: whether the profile is for one boot.
     pub once: bool,
+    /// With `once`: the installation's number, from 1. Each starts at most once. `None` orders the next one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub installation: Option<u32>,
 }
 
 /// What a [`DeviceEdit`] does to an assignment.
@@ -170,11 +177,8 @@ pub enum DeviceAction {
     /// Nothing.
     #[default]
     Keep,
-    /// Assigns the profile, and so arms a one-time boot also if one has run.
+    /// Assigns the profile.
     Assign,
-    /// Assigns the profile, unless it is assigned or was the last one imported. A one-time boot waits if the
-    /// device has had one, so an import never installs again.
-    Import,
     /// Lets a waiting one-time boot run.
     Resume,
     /// Removes the assignment.
@@ -201,6 +205,12 @@ pub struct DeviceEdited {
     pub waiting: bool,
     /// Why its profile cannot be rendered for it. A request checks at most 20 devices, and a dry run none.
     pub problem: Option<String>,
+    /// The number of its last installation afterwards; 0 if there was none.
+    #[serde(default)]
+    pub installation: u32,
+    /// The fields that change.
+    #[serde(default)]
+    pub changes: Vec<Difference>,
 }
 
 /// The response to `GET /v1/boot/profiles`.

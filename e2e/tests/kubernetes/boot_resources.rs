@@ -251,12 +251,10 @@ fn device_is_ready_only_while_its_record_boots_what_the_resources_say() -> anyho
         assert!(String::from_utf8(doctor)?.contains("BootDevice web1 is stalled"));
         apply(space, &device("disk"));
 
-        agent("profiles assign local web1")?;
-        eventually("the command is undone, and reported", DEADLINE, || {
-            ensure!(agent("profiles ls --json")?.contains(r#""profile":"live""#));
-            ensure!(space.kubectl(&["get", "events"])?.contains("DriftUndone"));
-            Ok(())
-        })?;
+        for line in ["profiles assign local web1", "devices rm web1", "profiles rm live"] {
+            let refused = format!("{:#}", agent(line).unwrap_err());
+            ensure!(refused.contains("change or delete that resource"), "{refused}");
+        }
 
         let stored = || agent("files ls --prefix quorate-boot/profiles/live/ --json");
         let answers = serde_json::from_str::<Vec<Value>>(&stored()?)?[0]["path"].take();

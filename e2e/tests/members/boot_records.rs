@@ -17,22 +17,23 @@ use serde_json::json;
 const UUID: &str = "00112233-4455-6677-8899-aabbccddeeff";
 const ARCHIVE: &str = "/var/lib/quorate/archive";
 const IMPORT: &str = "devices import /var/lib/quorate/devices.csv";
-const SHEET: &str = "Name;MAC;Profile;Once;Root password\r\n\
-                     web1;52:54:00:00:00:01 52:54:00:00:00:02;debian;yes;first\r\n\
-                     web2;52:54:00:00:00:03;debian;yes;second\r\n";
+const ORDER: &str = "profiles assign debian web1 web2 --once";
+const SHEET: &str = "Name;MAC;Root password\r\n\
+                     web1;52:54:00:00:00:01 52:54:00:00:00:02;first\r\n\
+                     web2;52:54:00:00:00:03;second\r\n";
 
-fn server(number: usize) -> String {
+pub(super) fn server(number: usize) -> String {
     format!("{}:80", address(number))
 }
 
-fn ticket(server: &str, identity: &str) -> anyhow::Result<Ticket> {
+pub(super) fn ticket(server: &str, identity: &str) -> anyhow::Result<Ticket> {
     eventually("a ticket", DEADLINE, || {
         Ticket::select(server, identity)?.context("no one-time boot is pending")
     })
 }
 
 /// Runs a test on `members` members and an edge cache, which have the profile `debian` and the devices of [`SHEET`].
-fn with_devices(
+pub(super) fn with_devices(
     members: usize,
     test: impl FnOnce(&mut Machines) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
@@ -58,13 +59,14 @@ fn with_devices(
         }
         let profiles = "profiles import /var/lib/quorate/profiles.csv";
         machines.cli_says(profiles, 0, "stored the profile debian")?;
-        machines.cli_says(IMPORT, 0, "2 new, 2 with a new assignment")?;
+        machines.cli_says(IMPORT, 0, "2 new")?;
+        machines.cli(ORDER)?;
         test(machines)
     })
 }
 
 /// Retries until the group says whether the machine may start.
-fn may_start(ticket: &Ticket, server: &str) -> anyhow::Result<bool> {
+pub(super) fn may_start(ticket: &Ticket, server: &str) -> anyhow::Result<bool> {
     eventually("a response to the ticket", DEADLINE, || ticket.confirm(server))
 }
 
@@ -151,7 +153,7 @@ fn boot_with_once_replaces_no_profile_that_a_device_boots_every_time() -> anyhow
         }
         machines.cli("profiles assign local web1")?;
         machines
-            .cli(&format!("{boot} install --once --device web1"))
+            .cli(&format!("{boot} install --once --again --device web1"))
             .map(drop)
     })
 }
@@ -254,7 +256,7 @@ fn ticket_is_confirmed_again_after_a_failover_and_by_no_other_boot() -> anyhow::
         ensure!(may_start(&first, &follower)? && !may_start(&second, &follower)?);
         machines.start_configured(leader)?;
         machines.await_whole()?;
-        machines.cli_says(IMPORT, 0, "0 new, 0 with a new assignment")?;
+        machines.cli_says(ORDER, 0, "installation 1 of web1 was ordered before")?;
         machines.cli_says(&format!("devices show {UUID}"), 0, "local, after debian (once)")?;
         Ok(())
     })
@@ -317,30 +319,25 @@ fn shared_uuid_is_shown_as_a_conflict_until_it_is_ignored() -> anyhow::Result<()
 }
 
 #[test]
-fn sheet_makes_no_installation_permanent_and_its_deadline_ends_the_order_at_an_edge_cache()
--> anyhow::Result<()> {
+fn deadline_ends_an_order_at_an_edge_cache() -> anyhow::Result<()> {
     with_devices(1, |machines| {
-        let import = |once: &str, deadline: &str, code, part| {
-            let sheet = format!("name,profile,once,install_before\nweb2,debian,{once},{deadline}\n");
-            machines.write_file(1, "devices.csv", sheet)?;
-            machines.cli_says(IMPORT, code, part)
-        };
-        import("no", "", 1, "the profile `debian` installs a system")?;
-        import("yes", "", 0, "installations without a deadline: 1")?;
         let loading = ticket(&server(2), "525400000003__")?;
         let soon = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(2);
-        import("yes", &soon.to_string(), 0, "0 with a new assignment")?;
+        machines.cli(&format!(
+            "profiles assign debian web2 --once --install-before {soon}"
+        ))?;
         eventually("the edge cache offers no installation", DEADLINE, || {
             ensure!(Ticket::select(&server(2), "525400000003__")?.is_none());
             Ok(())
         })?;
         ensure!(!may_start(&loading, &server(2))?);
-        machines.cli_says(
-            "devices ls",
-            0,
-            "expired: the deadline of debian (once) has passed",
-        )?;
-        import("always", "", 0, "web2 boots debian\n").map(drop)
+        machines
+            .cli_says(
+                "devices ls",
+                0,
+                "expired: the deadline of debian (once) has passed",
+            )
+            .map(drop)
     })
 }
 
@@ -420,7 +417,7 @@ fn restored_group_holds_pending_boots_until_they_are_resumed() -> anyhow::Result
         machines.await_whole()?;
 
         ensure!(!may_start(&used, &server(1))?);
-        machines.cli_says(IMPORT, 0, "0 with a new assignment")?;
+        machines.cli_says(ORDER, 0, "web2 may be installed already")?;
         let held = "waiting: it was pending before the group was restored";
         machines.cli_says("devices ls", 0, held)?;
         machines.cli_says("devices resume web2", 0, "web2 boots debian (once)")?;
@@ -460,12 +457,13 @@ fn firmware_in_two_networks_gets_its_own_answers_through_a_failover_and_then_boo
         let (sheet, files) = (site.scratch().join("sheet.csv"), files.display().to_string());
         fs::write(
             &sheet,
-            format!("name,mac,profile,once,disk\nnear,{MAC},p,yes,sda\nfar,{far_mac},p,yes,nvme0n1\n"),
+            format!("name,mac,disk\nnear,{MAC},sda\nfar,{far_mac},nvme0n1\n"),
         )?;
         site.servers.cli(&format!(
             "boot --script {files}/install.ipxe --attach {files} --profile p"
         ))?;
         site.servers.cli(&format!("devices import {}", sheet.display()))?;
+        site.servers.cli("profiles assign p near far --once")?;
 
         let card = format!("virtio-net-pci.mac={far_mac}");
         for (name, disk) in [("near", "sda"), ("far", "nvme0n1")] {

@@ -16,6 +16,7 @@ mod admin;
 mod archive;
 mod boot;
 mod boot_networks;
+mod boot_orders;
 mod boot_records;
 mod caches;
 mod command_line;

@@ -38,7 +38,7 @@ impl Installations {
             .join(" ");
         run(
             rack,
-            &format!("boot --script {script} --profile p --once {devices}"),
+            &format!("boot --script {script} --profile p --once --again {devices}"),
         )?;
         let cancelled = eventually_slowly("a ticket", DEADLINE, || {
             Ticket::select(&group, &format!("{}__", mac(round, 2)))?.context("the boot is not pending")

@@ -65,7 +65,7 @@ impl Stored<'_> {
         eventually("the deadline has passed", DEADLINE, || {
             has(&self.run("devices show 52:54:00:00:00:0a")?, "expired")
         })?;
-        self.run("profiles assign marked 52:54:00:00:00:0b --once")?;
+        self.run("profiles assign marked 52:54:00:00:00:0b --once --again")?;
         let ticket = Ticket::select(&server, "52540000000b__5348")?.context("no ticket")?;
         ensure!(ticket.confirm(&server)?);
         let shown = self.run("devices show 52:54:00:00:00:0b")?;

@@ -47,12 +47,20 @@ fn restored_file_stays_under_its_former_rule_until_that_is_dropped() -> anyhow::
 
         machines.cli(&format!("files restore --prefix key --yes {moment}"))?;
         expect_guarded(machines)?;
-        for option in ["", "--restore-without-config"] {
+        // Going back past the first restore needs the backup's name.
+        let backups = archive.run("backup ls")?;
+        let mut rows = backups.lines().filter(|row| !row.starts_with(['#', 'N']));
+        let name = rows.next().and_then(|row| row.split_whitespace().next());
+        let again = format!(
+            "--restore-without-config --backup {}",
+            name.context(backups.clone())?
+        );
+        for option in ["", &again] {
             machines.start_restored(
                 1,
                 &Vec::from_iter(format!("{moment} {option}").split_whitespace()),
             )?;
-            expect_guarded(machines).context(option)?;
+            expect_guarded(machines).context(option.to_owned())?;
         }
         Ok(())
     })

@@ -95,9 +95,6 @@ enum Command {
     },
 }
 
-/// The exit code of `diff` when there are differences. 1 and 2 are taken by errors.
-const EXIT_DIFFERS: u8 = 3;
-
 /// Prints the warnings about a valid file, and returns the verdict.
 fn report_valid(file: &Path, document: &document::Document) -> anyhow::Result<String> {
     warn(&document.warnings)?;
@@ -125,7 +122,7 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
             let preview = change::preview(newest(&group, None).await?.1, edit).await?;
             change::explain(&preview)?;
             if !preview.changes.is_empty() {
-                code = ExitCode::from(EXIT_DIFFERS);
+                code = ExitCode::from(crate::change::EXIT_DIFFERS);
             }
             if args.json {
                 listing::json(&preview.changes, is_stale)?

@@ -4,6 +4,7 @@
 
 pub mod accept_secret;
 pub mod backup;
+pub mod change;
 mod command;
 pub mod config;
 pub mod copy_back;

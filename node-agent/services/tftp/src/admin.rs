@@ -38,6 +38,8 @@ pub(crate) struct Adapter {
     sources: SourceControl,
     /// Whether this process is an edge cache, whose files are read-only.
     is_cache: bool,
+    /// Whether resources can own records. A backup that is restored on machines has none to keep them.
+    is_pod: bool,
     fetches: boot::Fetches,
 }
 
@@ -47,7 +49,7 @@ impl Adapter {
         replica: Replica<TftpState>,
         (controls, metrics): (Controls, Metrics),
         sources: SourceControl,
-        is_cache: bool,
+        (is_cache, is_pod): (bool, bool),
     ) -> Self {
         Self {
             files,
@@ -56,6 +58,7 @@ impl Adapter {
             metrics,
             sources,
             is_cache,
+            is_pod,
             fetches: boot::Fetches::default(),
         }
     }

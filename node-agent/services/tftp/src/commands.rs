@@ -3,6 +3,7 @@
 mod boot;
 mod devices;
 pub(crate) mod files;
+mod order;
 mod profiles;
 mod sheet;
 mod standalone;
@@ -30,9 +31,9 @@ impl Invocation for TopCommand {
     fn job(self: Box<Self>) -> Job {
         match *self {
             Self::Files(args) => Job::of(cli::progress::shown(files::run(args))),
-            Self::Boot(args) => Job::of(standalone::run(args)),
-            Self::Profiles(args) => Job::of(profiles::run(args)),
-            Self::Devices(args) => Job::of(devices::run(args)),
+            Self::Boot(args) => Job::with_code(standalone::run(args)),
+            Self::Profiles(args) => Job::with_code(profiles::run(args)),
+            Self::Devices(args) => Job::with_code(devices::run(args)),
             // The stacks of a runtime's idle threads would count against the worker's memory limit.
             Self::RenderTemplates => Job::Blocking(|| Ok(tftp_server::rules::render_templates()?)),
         }

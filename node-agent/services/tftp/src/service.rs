@@ -83,13 +83,11 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let service = tftp_server::tftp::serve(options, replica.clone(), member.until);
     let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
     let (is_cache, shared) = (cache.is_some(), (controls, metrics.clone()));
-    let admin = Adapter::new(
-        files.clone(),
-        replica.clone(),
-        shared,
-        sources.control(),
+    let role = (
         is_cache,
+        config.deployment() == operator_api::config::Deployment::Pod,
     );
+    let admin = Adapter::new(files.clone(), replica.clone(), shared, sources.control(), role);
     let upkeep = keep_boot_records(&files, &replica, is_cache);
     let reconfigure = settings::reconfigure(updates, files.clone(), sources.updates(), replica.health());
     let serving = Box::pin(serve_until_stopped(serve(service), web, sources, upkeep));
@@ -195,7 +193,7 @@ fn kept_port(config: &MemberConfig, tftp: &TftpSettings) -> Option<UdpSocket> {
 }
 
 async fn open_files(
-    setup: &member::config::Setup,
+    setup: &Setup,
     tftp: &TftpSettings,
     data_dir: &Path,
     replica: &Replica<TftpState>,

@@ -9,7 +9,7 @@
 //! - An assignment from before a restore waits for an administrator, because the lost log may have used it.
 //!
 //! `machine.rs` has the rules for a boot, `edit.rs` those for an administrator's changes, and `declared.rs` those for
-//! Kubernetes resources. `order.rs` keeps an old sheet or manifest from installing. `legacy.rs` has the
+//! Kubernetes resources. `installation.rs` numbers the orders, and `order.rs` limits them in time. `legacy.rs` has the
 //! rules that only stored logs need.
 //!
 //! No one-time boot starts after its deadline, or in doubt of its machine. The compare-and-swap is in the group's log,
@@ -19,10 +19,12 @@ mod change;
 mod declared;
 mod device;
 mod edit;
+mod installation;
 mod legacy;
 mod machine;
 mod order;
 mod placeholder;
+mod preview;
 mod profile;
 mod record;
 mod safeguards;
@@ -37,8 +39,10 @@ use serde::{Deserialize, Serialize};
 pub use change::{Action, Change, Confirmation, Edit, Edited, Meaning, Migrated, Refusal};
 pub use declared::{Declaration, Declarations, Declared, DeclaredDevice};
 pub use device::{Device, Identity, InvalidDevice, Mac};
+pub use installation::{End, INSTALLATIONS_FORMAT, Installation};
 pub use machine::{Choice, Conflict, Hold};
 pub use order::{Deadline, Terms};
+pub use preview::Previewed;
 pub use profile::{
     Attachment, InvalidProfileName, Loader, PROFILE_SCRIPT, Profile, ProfileName, Start, is_name_character,
     is_source_name,
@@ -203,6 +207,7 @@ impl Inventory {
             Change::DeclareOnTerms(device, terms) => return self.declare_device(at, device, terms, files),
             Change::MarkInstaller(name) => self.mark_installer(name),
             Change::Expire => {}
+            Change::End(ticket, is_done) => self.end(at, (&ticket, is_done), files)?,
             Change::PutProfile(name, profile) => {
                 applied.obsolete = self.put_profile(at.index, name, profile, files)?
             }

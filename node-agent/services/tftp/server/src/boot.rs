@@ -8,6 +8,7 @@
 //! select/IDENTITY            the machine's assignment: a script that runs a profile, or boots the local disk
 //! profiles/NAME/boot.ipxe    loads the profile's stored files, which are beside it
 //! booted/TICKET              confirms a one-time boot; void/TICKET succeeds once that is hopeless
+//! ended/done, ended/failed   an installer's report of its end
 //! started, failed/ERROR      reports for the history
 //! for/IDENTITY/…             any of these, for one machine: templates are rendered with its variables
 //! for/IDENTITY_TICKET/…      the same in a one-time boot: see `answers.rs`

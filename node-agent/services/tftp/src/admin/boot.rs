@@ -1,6 +1,7 @@
 //! Connects the inventory of devices and profiles to the admin API (`/v1/boot`).
 
 mod declared;
+mod edits;
 mod input;
 mod output;
 
@@ -12,11 +13,10 @@ use admin_client::endpoints;
 use bytes::Bytes;
 use member::admin::{Call, ErrorResponse, Handlers, Outcome, StatusCode};
 use operator_api::admin::boot::{
-    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited,
-    EditsOnTerms, Marked, OnTerms, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary,
-    Selection,
+    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, Marked,
+    OnTerms, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary, Selection,
 };
-use tftp_core::state::TftpState;
+use tftp_core::state::{ContentHash, TftpState};
 use tftp_server::boot::inventory::{Change, Declared, DeviceName, Edited, Profile, Refusal, Start};
 use tftp_server::boot::{Boot, DEVICES, Device, Identity, Mac, PROFILES, ProfileName};
 use tftp_server::files::BootError;
@@ -37,17 +37,12 @@ const CHECKED_DEVICES_MAX: usize = 20;
 impl Adapter {
     pub(super) async fn change(&self, change: Change) -> Result<Vec<Edited>, FileError> {
         self.check_own()?;
-        self.files.change_boot(change).await.map_err(|error| match error {
-            BootError::Propose(error) => propose_error(error),
-            BootError::Refused(Refusal::Full) => FileError::Full(error.to_string()),
-            BootError::Refused(_) => FileError::Inapplicable(error.to_string()),
-            BootError::NotRelayed(why) => FileError::Unavailable(why),
-        })
+        self.files.change_boot(change).await.map_err(boot_error)
     }
 
     /// Call it before the profile is committed, so that no device gets that without the mark.
     async fn mark(&self, name: &ProfileName, new: &Profile, installs: bool) -> Result<(), FileError> {
-        if !installs {
+        if !installs || self.read(false, |state| state.inventory().installs(name)).await? {
             return Ok(());
         }
         let permanent = |state: &TftpState| state.inventory().permanent_device(name, new).cloned();
@@ -78,11 +73,14 @@ impl Adapter {
             ..
         } = &profile.start
         {
-            let text = futures::stream::iter([Ok::<_, Infallible>(Bytes::from(cmdline.clone()))]);
-            self.files
-                .put(path_of(file)?, text, None)
-                .await
-                .map_err(put_error)?;
+            let (path, text) = (path_of(file)?, Bytes::from(cmdline.clone()));
+            let stored = self
+                .replica
+                .local(|state| state.lookup(&path).map(|file| file.content));
+            if stored != Some(ContentHash::of(&text)) {
+                let body = futures::stream::iter([Ok::<_, Infallible>(text)]);
+                self.files.put(path, body, None).await.map_err(put_error)?;
+            }
             templates.push(("the command line", file));
         }
         let naming = self.controls.settings().naming.clone();
@@ -235,54 +233,16 @@ impl Adapter {
         Ok(BootDevice { problem, ..device })
     }
 
-    async fn edit(self, _: Call, request: EditsOnTerms) -> Result<Vec<DeviceEdited>, FileError> {
-        if request.edits.len() > PAGE_DEVICES_MAX {
-            return Err(invalid(format!(
-                "a request may have at most {PAGE_DEVICES_MAX} edits"
-            )));
-        }
-        let edits = request.edits.into_iter().map(|edit| {
-            let terms = input::terms(&edit, edit.device.once)?;
-            Ok((input::edit(edit.device)?, terms))
-        });
-        let (mut edits, now_ms) = (
-            edits.collect::<Result<Vec<_>, FileError>>()?,
-            self.files.wall_ms(),
-        );
-        let screened = self
-            .replica
-            .local(|state| state.inventory().screen(&mut edits, now_ms));
-        screened.map_err(|refusal| FileError::Inapplicable(refusal.to_string()))?;
-        let change = Change::edits(
-            edits,
-            request.request_id.unwrap_or_else(rand::random),
-            request.dry_run,
-        );
-        let mut results = Vec::new();
-        for edited in self.change(change).await? {
-            let problem = match !request.dry_run && results.len() < CHECKED_DEVICES_MAX {
-                true => self.problem(&edited.name, None).await,
-                false => None,
-            };
-            results.push(DeviceEdited {
-                name: edited.name.to_string(),
-                existed: edited.existed,
-                former: edited
-                    .former
-                    .as_ref()
-                    .map(|former| output::assignment(former, None)),
-                had_script: edited.had_script,
-                waiting: edited.is_waiting,
-                assigned: edited.assigned.map(|target| target.to_string()),
-                problem,
-            });
-        }
-        Ok(results)
-    }
-
     async fn ignore(self, call: Call, (): ()) -> Result<(), FileError> {
         match input::parsed(call.name())? {
             Device::Mac(_) | Device::Default => Err(invalid("only a UUID or `serial:TEXT` can be ignored")),
+            shared
+                if self
+                    .read(false, |state| state.inventory().is_ignored(&shared))
+                    .await? =>
+            {
+                Ok(())
+            }
             shared => self.change(Change::Ignore(shared)).await.map(drop),
         }
     }
@@ -343,17 +303,32 @@ impl Adapter {
         self.check_own()?;
         let (name, mut profile): (ProfileName, _) =
             (input::parsed(call.name())?, input::profile(marked.profile)?);
+        self.check_no_resource(&name).await?;
         self.check_templates(&name, &mut profile).await?;
         let problems = self.try_profile(&name, &profile).await?;
         self.mark(&name, &profile, marked.installs).await?;
-        self.change(Change::PutProfile(name, profile)).await?;
+        let script = checked(&name.script_path())?;
+        let is_stored = |state: &TftpState| {
+            state.inventory().profile(&name) == Some(&profile) && state.lookup(&script).is_none()
+        };
+        if !self.read(false, is_stored).await? {
+            self.change(Change::PutProfile(name, profile)).await?;
+        }
         Ok(ProfileStored { problems })
     }
 
     async fn remove_profile(self, call: Call, (): ()) -> Result<(), FileError> {
-        self.change(Change::RemoveProfile(input::parsed(call.name())?))
-            .await
-            .map(drop)
+        let name = input::parsed(call.name())?;
+        self.check_no_resource(&name).await?;
+        self.change(Change::RemoveProfile(name)).await.map(drop)
+    }
+
+    async fn check_no_resource(&self, name: &ProfileName) -> Result<(), FileError> {
+        let is_declared = |state: &TftpState| state.inventory().declarations().profile(name).is_some();
+        match self.is_pod && self.read(false, is_declared).await? {
+            true => Err(of_resource("BootProfile", &name.to_string())),
+            false => Ok(()),
+        }
     }
 
     async fn declare_device(self, call: Call, declared: OnTerms<DeclaredDevice>) -> Result<(), FileError> {
@@ -388,4 +363,19 @@ impl Adapter {
 fn missing(kind: &str, name: &str) -> ErrorResponse {
     let error = format!("there is no {kind} `{name}`: see `quorate-agent {kind}s ls`");
     ErrorResponse::new(StatusCode::NOT_FOUND, error)
+}
+
+fn of_resource(kind: &str, name: &str) -> FileError {
+    FileError::Inapplicable(format!(
+        "`{name}` belongs to a {kind}: change or delete that resource. If it is absent, as after a restore, apply it first"
+    ))
+}
+
+fn boot_error(error: BootError) -> FileError {
+    match error {
+        BootError::Propose(error) => propose_error(error),
+        BootError::Refused(Refusal::Full) => FileError::Full(error.to_string()),
+        BootError::Refused(_) => FileError::Inapplicable(error.to_string()),
+        BootError::NotRelayed(why) => FileError::Unavailable(why),
+    }
 }

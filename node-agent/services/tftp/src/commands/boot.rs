@@ -7,19 +7,20 @@ mod program;
 mod shim;
 mod stored;
 
-use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use admin_client::leader::Leader;
 use anyhow::{bail, ensure};
-use cli::output;
+use cli::change::Changes;
+use operator_api::admin::Difference;
 use operator_api::admin::boot::{AttachedFile, BootProfile, Marked};
 use sha2::{Digest as _, Sha256};
 use tftp_server::boot::ProfileName;
 use tftp_server::boot::inventory::{DeviceName, PROFILE_SCRIPT};
 use tftp_server::boot::script::{self, Cmdline, InvalidCmdline};
 
+use crate::commands::order::Order;
 use crate::commands::profiles;
 use attached::Attached;
 use input::Input;
@@ -54,10 +55,9 @@ pub(crate) struct ProfileArgs {
     /// repeated.
     #[arg(long = "device", value_name = "DEVICE", required_unless_present = "profile")]
     pub(crate) devices: Vec<DeviceName>,
-    /// Return each machine to its local disk once it has loaded the profile, as an installation needs.
-    #[arg(long, requires = "devices")]
-    pub(crate) once: bool,
-    /// Mark the profile as one that installs a system, so that no sheet or resource assigns it for every boot by mistake.
+    #[command(flatten)]
+    pub(crate) order: Order,
+    /// Mark the profile as one that installs a system, so that no resource assigns it for every boot by mistake.
     #[arg(long)]
     pub(crate) installs: bool,
     /// The profile's name. It replaces a profile of that name, for all its devices. Default: derived from the content.
@@ -79,7 +79,7 @@ pub(crate) struct Profile {
     loaders: Option<Loaders>,
     secure_boot: Option<SecureBoot>,
     devices: Vec<DeviceName>,
-    once: bool,
+    order: Order,
 }
 
 /// This machine's IPv4 addresses that other machines may reach.
@@ -116,7 +116,7 @@ impl ProfileArgs {
     /// # Errors
     /// When a file cannot be read, is empty, or is not what it is given as.
     pub(crate) async fn prepare(self) -> anyhow::Result<Profile> {
-        profiles::check_once(&self.devices, self.once)?;
+        self.order.check(&self.devices)?;
         let (mut attached, mut record) = (Attached::default(), BootProfile::default());
         for given in &self.attach {
             attached.add(given).await?;
@@ -127,7 +127,7 @@ impl ProfileArgs {
             Some("shim") => (record.loader, loaders) = (Some("shim".to_owned()), Some(Loaders::find(None)?)),
             Some(file) => {
                 ensure!(
-                    !self.once,
+                    !self.order.once,
                     "--once needs the loader `ipxe` or `shim`, which can confirm a boot"
                 );
                 let loader = Input::open(file).await?;
@@ -161,7 +161,7 @@ impl ProfileArgs {
             loaders,
             secure_boot,
             devices: self.devices,
-            once: self.once,
+            order: self.order,
         })
     }
 
@@ -223,12 +223,12 @@ impl Profile {
     ///
     /// # Errors
     /// When neither this machine nor the group has iPXE, or the group refuses a file or the profile.
-    pub(crate) async fn store(mut self, leader: Leader) -> anyhow::Result<()> {
+    pub(crate) async fn store(mut self, leader: Leader, changes: &Changes) -> anyhow::Result<()> {
         // A mistyped name must show before any upload.
         crate::commands::devices::check_known(&leader, &self.devices).await?;
         // The assignment marks the profile too, but only after it has replaced the one that devices boot, and it may fail.
-        self.record.installs |= self.once;
-        let stored = BootFiles::read(leader).await?;
+        self.record.installs |= self.order.once;
+        let stored = BootFiles::read(leader, changes).await?;
         if let Some(loaders) = &self.loaders {
             if self.secure_boot.is_none() {
                 loaders.require(&stored)?;
@@ -238,18 +238,18 @@ impl Profile {
         for input in &self.inputs {
             stored.upload(&self.name.directory(), input).await?;
         }
-        let (name, record) = (&self.name.to_string(), &self.record);
-        let put = stored
-            .leader
-            .ask(|client, _| async move { client.put_boot_profile(name, record).await })
-            .await?;
-        writeln!(output::stdout(), "stored the profile {name}")?;
-        for (device, problem) in &put.problems {
-            crate::commands::devices::warn_of_problem(device, problem)?;
-        }
+        let name = &self.name.to_string();
+        let existed = stored.put_profile(name, &self.record).await?;
         if let Some(secure_boot) = &self.secure_boot {
             secure_boot.store(&stored).await?;
         }
-        profiles::assign(&stored.leader, (name, self.once), &self.devices).await
+        if changes.check && !existed {
+            // The group can try no assignment of a profile that it lacks.
+            let boots =
+                |device| Difference::new(&format!("device {device}"), "boots", None, Some(name.clone()));
+            changes.note(self.devices.iter().map(boots));
+            return Ok(());
+        }
+        profiles::assign(&stored.leader, (name, self.order), &self.devices, changes).await
     }
 }

@@ -7,23 +7,28 @@ mod import;
 mod records;
 
 use std::io::Write;
+use std::process::ExitCode;
 
 use admin_client::leader::Leader;
 use base::printable;
 use cli::target::Target;
 use cli::{listing, output, table};
-use operator_api::admin::boot::Selection;
-use operator_api::admin::devices::{DEVICES_MAX, DeviceRequest, Devices, DevicesQuery};
+use operator_api::admin::boot::{BootDevice, Selection};
+use operator_api::admin::devices::{DEVICES_MAX, DeviceRequest, DeviceRequests, Devices, DevicesQuery};
 use operator_api::config::ServiceKind;
-pub(crate) use records::{Editor, check_known, edits, list, report, warn_of_problem, warn_of_waiting};
+pub(crate) use records::{
+    Editor, check_known, edits, list, note_unchanged, warn_of_problem, warn_of_waiting,
+};
+use tftp_server::boot::Mac;
+use tftp_server::boot::inventory::DeviceName;
 
 /// The arguments of `quorate-agent devices`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
-    /// Show only the device with this MAC or IP address, or those that requested a name with this text.
-    #[arg(value_name = "MAC|ADDRESS|TEXT")]
+    /// Show only the device with this name, MAC address or IP address, or those that requested a name with this text.
+    #[arg(value_name = "NAME|MAC|ADDRESS|TEXT")]
     matching: Option<String>,
     /// Show this many devices, the most recently active first; at most 200.
     #[arg(long, value_name = "N", default_value_t = 20)]
@@ -36,7 +41,7 @@ pub(crate) struct Args {
 }
 
 /// Runs the command against any member.
-pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(command) = args.command {
         return command.run(args.target.leader(ServiceKind::Tftp)?).await;
     }
@@ -45,12 +50,51 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         limit: Some(args.limit),
     };
     let source = listing::source(&args.target.leader(ServiceKind::Tftp)?, ServiceKind::Tftp).await?;
-    let devices = fetch(&source, &query).await?;
+    let mut devices = fetch(&source, &query).await?;
+    if devices.devices.is_empty() {
+        devices.devices = of_record(&source, &query).await?;
+    }
     let text = match args.json {
         true => listing::json(&devices, source.is_stale())?,
         false => render(&devices, query.matching.is_empty()) + &stages(&source, &devices).await?,
     };
-    Ok(output::stdout().write_all(text.as_bytes())?)
+    output::stdout().write_all(text.as_bytes())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The history of each port of the device that has the query's text as its name.
+async fn of_record(source: &Leader, query: &DevicesQuery) -> anyhow::Result<Vec<DeviceRequests>> {
+    let (name, mut found) = (&query.matching, Vec::new());
+    if !matches!(name.parse(), Ok(DeviceName::Given(_))) {
+        return Ok(found);
+    }
+    let record = source.ask(|client, _| async move {
+        match client.boot_device(name).await {
+            Err(error) if error.is_not_found() => Ok(BootDevice::default()),
+            record => record,
+        }
+    });
+    let BootDevice {
+        identifiers, learned, ..
+    } = record.await?;
+    for matching in identifiers
+        .into_iter()
+        .chain(learned)
+        .filter(|own| Mac::parse(own).is_some())
+    {
+        found.extend(
+            fetch(
+                source,
+                &DevicesQuery {
+                    matching,
+                    limit: query.limit,
+                },
+            )
+            .await?
+            .devices,
+        );
+    }
+    Ok(found)
 }
 
 /// Reads the history from the first member that responds.

@@ -5,12 +5,15 @@ mod import;
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::process::ExitCode;
 
 use admin_client::leader::Leader;
-use anyhow::{bail, ensure};
+use anyhow::ensure;
+use cli::change::Changes;
 use cli::target::Target;
 use cli::{listing, output, table};
-use operator_api::admin::boot::{BootDevice, BootProfile, DeviceAction, DeviceEdit, Marked, Selection};
+use operator_api::admin::Difference;
+use operator_api::admin::boot::{BootDevice, BootProfile, DeviceAction, Marked, Selection};
 use operator_api::admin::devices::DevicesQuery;
 use operator_api::config::ServiceKind;
 use serde_json::{Value, json};
@@ -18,6 +21,7 @@ use tftp_server::boot::inventory::DeviceName;
 use tftp_server::boot::{self, Device, ProfileName};
 
 use crate::commands::devices::{self, Editor};
+use crate::commands::order::Order;
 
 /// The arguments of `quorate-agent profiles`.
 #[derive(Debug, clap::Args)]
@@ -51,31 +55,38 @@ enum Command {
         /// A MAC address, a UUID, `serial:TEXT`, a device's name, or `default` for all devices without an assignment.
         #[arg(value_name = "DEVICE", required = true)]
         devices: Vec<DeviceName>,
-        /// Return each device to its local disk once it has loaded the profile.
-        #[arg(long)]
-        once: bool,
+        #[command(flatten)]
+        order: Order,
+        #[command(flatten)]
+        changes: Changes,
     },
     /// Remove the assignments of devices. The default profile then applies to them.
     Unassign {
         /// A MAC address, a UUID, `serial:TEXT`, a device's name, or `default`.
         #[arg(value_name = "DEVICE", required = true)]
         devices: Vec<DeviceName>,
+        #[command(flatten)]
+        changes: Changes,
     },
     /// Store a profile for each row of a CSV file with the columns name, kernel, initrd, cmdline, script, attach, loader
     /// and installs.
     Import {
         /// The CSV file. Paths in it are relative to its directory.
         sheet: PathBuf,
+        #[command(flatten)]
+        changes: Changes,
     },
     /// Remove a profile that is assigned to no device.
     Rm {
         /// The profile's name.
         profile: ProfileName,
+        #[command(flatten)]
+        changes: Changes,
     },
 }
 
 /// Runs the command against the leader.
-pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut leader = args.target.leader(ServiceKind::Tftp)?;
     if let Command::Ls { .. } | Command::Show { .. } = args.command {
         leader = listing::source(&leader, ServiceKind::Tftp).await?;
@@ -96,48 +107,78 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         Command::Assign {
             profile,
             devices,
-            once,
-        } => return assign(&leader, (&profile, once), &devices).await,
-        Command::Unassign { devices } => return unassign(&leader, &devices).await,
-        Command::Import { sheet } => return cli::progress::shown(import::run(&leader, &sheet)).await,
-        Command::Rm { profile } => {
-            let name = &profile.to_string();
-            return leader
-                .ask(|client, _| async move { client.remove_boot_profile(name).await })
-                .await;
+            order,
+            changes,
+        } => {
+            assign(&leader, (&profile, order), &devices, &changes).await?;
+            return order.finish(&leader, &devices, &changes).await;
         }
+        Command::Unassign { devices, changes } => {
+            let edits = devices::edits(&devices, DeviceAction::Unassign);
+            let edited = Editor::new(&leader, &changes).apply(&edits).await?;
+            devices::note_unchanged(&edited, "has no assignment")?;
+            return changes.finish();
+        }
+        Command::Import { sheet, changes } => {
+            cli::progress::shown(import::run(&leader, &sheet, &changes)).await?;
+            return changes.finish();
+        }
+        Command::Rm { profile, changes } => return remove(&leader, &profile.to_string(), &changes).await,
     };
-    Ok(output::stdout().write_all(text.as_bytes())?)
+    output::stdout().write_all(text.as_bytes())?;
+    Ok(ExitCode::SUCCESS)
 }
 
-/// Refuses a one-time default, which the first machine would use up.
-pub(crate) fn check_once(devices: &[DeviceName], once: bool) -> anyhow::Result<()> {
-    ensure!(
-        !(once && devices.contains(&DeviceName::Identifier(Device::Default))),
-        "--once cannot apply to `default`: name each machine"
-    );
-    Ok(())
+async fn remove(leader: &Leader, name: &str, changes: &Changes) -> anyhow::Result<ExitCode> {
+    let directory = format!("{}{name}/", boot::PROFILES);
+    // A profile that was refused has left files, but no record.
+    if crate::commands::files::with_prefix(leader, &directory)
+        .await?
+        .is_empty()
+    {
+        let stored = leader
+            .ask(|client, _| async move { client.boot_profiles().await })
+            .await?;
+        if stored.profiles.iter().all(|profile| profile.name != name) {
+            writeln!(output::stderr(), "note: there is no profile `{name}`")?;
+            return changes.finish();
+        }
+    }
+    changes.note([Difference::new(
+        &format!("profile {name}"),
+        "name",
+        Some(name.to_owned()),
+        None,
+    )]);
+    if !changes.check {
+        leader
+            .ask(|client, _| async move { client.remove_boot_profile(name).await })
+            .await?;
+    }
+    changes.finish()
 }
 
 /// Assigns devices, and warns of those that ProxyDHCP will not answer.
 pub(crate) async fn assign(
     leader: &Leader,
-    (profile, once): (&str, bool),
+    (profile, order): (&str, Order),
     devices: &[DeviceName],
+    changes: &Changes,
 ) -> anyhow::Result<()> {
-    check_once(devices, once)?;
-    if !once && !devices.is_empty() && output::is_interactive() {
+    order.check(devices)?;
+    if !order.once && !devices.is_empty() && !changes.check && output::is_interactive() {
         confirm_every_boot(leader, profile).await?;
     }
-    let edits = devices::edits(devices, DeviceAction::Assign)
-        .into_iter()
-        .map(|edit| DeviceEdit {
-            profile: Some(profile.to_owned()),
-            once,
-            ..edit
-        });
-    let edited = Editor::new(leader).apply(&Vec::from_iter(edits)).await?;
-    devices::report(&edited)?;
+    let edits = Vec::from_iter(devices.iter().map(|device| order.edit(profile, device)));
+    let edited = Editor::new(leader, changes).apply(&edits).await?;
+    for repeated in edited.iter().filter(|edited| edited.assigned.is_none()) {
+        let (name, last) = (base::printable(&repeated.name), repeated.installation);
+        writeln!(
+            output::stderr(),
+            "note: installation {last} of {name} was ordered before, so this orders none: to install it again, add --again or a \
+             higher --installation"
+        )?;
+    }
     // A mistyped address would otherwise look like a cancellation.
     for new in edited
         .iter()
@@ -169,7 +210,7 @@ async fn confirm_every_boot(leader: &Leader, name: &str) -> anyhow::Result<()> {
 }
 
 /// Warns if ProxyDHCP will not answer the devices that were just assigned.
-pub(crate) async fn warn_of_proxy_dhcp(leader: &Leader, needs_answer_all: bool) -> anyhow::Result<()> {
+async fn warn_of_proxy_dhcp(leader: &Leader, needs_answer_all: bool) -> anyhow::Result<()> {
     let query = DevicesQuery {
         limit: Some(0),
         ..DevicesQuery::default()
@@ -184,26 +225,6 @@ pub(crate) async fn warn_of_proxy_dhcp(leader: &Leader, needs_answer_all: bool) 
         Err(error) => format!("cannot check that ProxyDHCP is on: {error:#}"),
     };
     Ok(writeln!(output::stderr(), "warning: {warning}")?)
-}
-
-async fn unassign(leader: &Leader, devices: &[DeviceName]) -> anyhow::Result<()> {
-    let editor = Editor::new(leader);
-    // One edit for each device would find a machine's second port unassigned already.
-    for edit in devices::edits(devices, DeviceAction::Unassign) {
-        let tried = editor.try_out(std::slice::from_ref(&edit)).await?;
-        if tried
-            .iter()
-            .any(|edited| edited.former.is_none() && !edited.had_script)
-        {
-            let device = base::printable(&edit.device);
-            bail!("{device} has no assignment, so nothing was changed: see `quorate-agent profiles ls`");
-        }
-    }
-    devices::report(
-        &editor
-            .apply(&devices::edits(devices, DeviceAction::Unassign))
-            .await?,
-    )
 }
 
 async fn list(leader: &Leader, is_json: bool) -> anyhow::Result<String> {

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
+use cli::change::Changes;
 use cli::local::directory::Directory;
 use cli::local::screen::Screen;
 use cli::local::signals::Signals;
@@ -30,7 +32,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     profile: ProfileArgs,
     /// Run a temporary boot server, even if a group is found on this machine.
-    #[arg(long, conflicts_with_all = ["dir", "admin"])]
+    #[arg(long, conflicts_with_all = ["dir", "admin", "check"])]
     standalone: bool,
     /// Without a group: answer all machines, as `--device default` and serial numbers need.
     #[arg(long)]
@@ -40,18 +42,26 @@ pub(crate) struct Args {
     listen: Option<Ipv4Addr>,
     #[command(flatten)]
     target: Target,
+    #[command(flatten)]
+    changes: Changes,
 }
 
 /// Stores the profile. Without a group, also serves it until Ctrl-C.
-pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if !args.standalone && args.target.has_group(ServiceKind::Tftp) {
         ensure!(
             !args.answer_all && args.listen.is_none(),
             "--answer-all and --listen need --standalone: a group has the option `proxyDhcp` in its configuration"
         );
         let leader = args.target.leader(ServiceKind::Tftp)?;
-        return cli::progress::shown(args.profile.prepare().await?.store(leader)).await;
+        let (order, devices) = (args.profile.order, args.profile.devices.clone());
+        cli::progress::shown(args.profile.prepare().await?.store(leader.clone(), &args.changes)).await?;
+        return order.finish(&leader, &devices, &args.changes).await;
     }
+    ensure!(
+        !args.changes.check && args.profile.order.wait_for_end.is_none(),
+        "--check and --wait-for-end need a group, and this machine has none"
+    );
     ensure!(
         args.profile.has_devices(),
         "name the machines to boot with --device"
@@ -84,7 +94,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         }
     };
     let outcome = served.await;
-    directory.close().and(outcome)
+    directory.close().and(outcome).map(|()| ExitCode::SUCCESS)
 }
 
 /// The arguments with which `quorate-agent local` runs the boot server.
@@ -122,7 +132,7 @@ async fn serve(
             Err(_) => sleep(POLL_INTERVAL).await,
         }
     };
-    profile.store(leader.clone()).await?;
+    profile.store(leader.clone(), &Changes::default()).await?;
     // No other member could take over, so an alarm of ProxyDHCP means that no machine would boot.
     let alarm = leader.status().await?.detail.and_then(|detail| detail.alarm);
     if let Some(alarm) = alarm.filter(|alarm| alarm.contains("ProxyDHCP cannot answer")) {

@@ -64,6 +64,8 @@ pub enum Change {
     MarkInstaller(ProfileName),
     /// Ends the orders whose deadlines have passed, as any other entry would.
     Expire,
+    /// Records whether the installer that has started with this ticket has succeeded. It needs log format 17.
+    End(Confirmation, bool),
 }
 
 /// A change of one device. `None` leaves a field as it is.
@@ -92,8 +94,8 @@ pub enum Action {
     Keep,
     /// Makes a new assignment, also of the same target.
     Assign(Target),
-    /// Makes a new assignment, unless this target is assigned or was the last one imported. A one-time boot waits
-    /// if the device has had one.
+    /// Only stored logs have it. It assigns, unless this target is assigned or was the last one imported. A one-time boot
+    /// waits if the device has had one.
     Import(Target),
     /// Assigns a waiting one-time boot again. Any other assignment stays.
     Resume,
@@ -101,6 +103,8 @@ pub enum Action {
     Unassign,
     /// Removes the whole device.
     Remove,
+    /// Orders the installation with this number, or else the next one. It needs log format 17.
+    Order(ProfileName, Option<u32>),
 }
 
 /// A machine's report that it has loaded its one-time profile.
@@ -223,12 +227,17 @@ pub enum Refusal {
     /// An identifier to ignore is declared for this device.
     #[error("{0} is declared for the device {1}: remove it there first")]
     Declared(Device, DeviceName),
-    /// A sheet or resource would assign a profile that installs permanently.
+    /// A resource would assign a profile that installs permanently.
     #[error(
         "the profile `{1}` installs a system, and {0} would boot it every time: assign it once, or `local`. If every boot \
-         is meant, write `always` in a sheet's column `once`, or set a resource's `everyBoot`"
+         is meant, set the resource's `everyBoot`"
     )]
     Installs(DeviceName, ProfileName),
+    /// An order has the number of an installation that is over, and had this other profile.
+    #[error(
+        "installation {1} of {0} had the profile `{2}`: to install it again, add --again or a higher --installation"
+    )]
+    NumberUsed(DeviceName, u32, ProfileName),
 }
 
 impl Change {
@@ -244,6 +253,13 @@ impl Change {
 }
 
 impl Edit {
+    /// The identifiers that it declares.
+    pub(super) fn identifiers(&self) -> impl Iterator<Item = Device> {
+        let macs = self.macs.iter().flatten().copied().map(Device::Mac);
+        macs.chain(self.uuid.flatten().map(Device::Uuid))
+            .chain(self.serial.clone().flatten().map(Device::Serial))
+    }
+
     /// An edit that changes only the assignment.
     #[must_use]
     pub const fn of(device: DeviceName, action: Action) -> Self {

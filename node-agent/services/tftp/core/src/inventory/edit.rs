@@ -5,6 +5,7 @@ use std::mem::discriminant;
 
 use uuid::Uuid;
 
+use crate::inventory::installation::Order;
 use crate::inventory::{
     Action, Applied, Assignment, At, BYTES_MAX, Device, DeviceName, DeviceRecord, Edit, Edited,
     IDENTIFIERS_MAX, Inventory, Loader, Mac, Origin, ProfileName, Refusal, StoredFiles, Target, Terms,
@@ -117,7 +118,7 @@ impl Transaction<'_> {
         // The administrator can vouch for a named device's identifiers only as far as it has declared them.
         let only = match edit.device {
             DeviceName::Identifier(device)
-                if matches!(edit.action, Action::Assign(_))
+                if matches!(edit.action, Action::Assign(_) | Action::Order(..))
                     && !states_identifiers
                     && !(name.is_given() && record.origin(&device) == Some(Origin::Declared)) =>
             {
@@ -128,10 +129,11 @@ impl Transaction<'_> {
         let assigned = self.order(&name, &mut record, (edit.action, terms), only)?;
         let is_waiting = assigned.is_some() && self.inventory.hold(&record).is_some();
         let had_script = (is_cancellation || assigned.is_some()) && self.remove_scripts(&record)?;
-        // Only the record knows that a sheet's order was imported before, and so has been cancelled.
-        let is_imported = record.imported.is_some() && self.inventory.has_safeguards();
+        // Only the record knows that an order was given before, and so has been cancelled.
+        let was_ordered = record.installation.order.is_some()
+            || record.imported.is_some() && self.inventory.has_safeguards();
         let is_empty =
-            !name.is_given() && record.assignment.is_none() && record.variables.is_empty() && !is_imported;
+            !name.is_given() && record.assignment.is_none() && record.variables.is_empty() && !was_ordered;
         if !(is_removal || is_empty && is_cancellation) {
             self.put(name.clone(), record);
         }
@@ -153,9 +155,7 @@ impl Transaction<'_> {
         record: &mut DeviceRecord,
         edit: &Edit,
     ) -> Result<bool, Refusal> {
-        let macs = edit.macs.iter().flatten().copied().map(Device::Mac);
-        let stated = macs.chain(edit.uuid.flatten().map(Device::Uuid));
-        let stated = Vec::from_iter(stated.chain(edit.serial.clone().flatten().map(Device::Serial)));
+        let stated = Vec::from_iter(edit.identifiers());
         let kinds = [
             edit.macs.is_some().then_some(Device::Mac(Mac([0; 6]))),
             edit.uuid.is_some().then_some(Device::Uuid(Uuid::nil())),
@@ -252,6 +252,9 @@ impl Transaction<'_> {
         (action, terms): (Action, Terms),
         only: Option<Device>,
     ) -> Result<Option<Target>, Refusal> {
+        if let Action::Order(profile, number) = action {
+            return self.install(name, record, (profile, number, terms), only);
+        }
         let (is_import, had_expired) = (matches!(action, Action::Import(_)), record.has_expired());
         let deadline_ms = if action == Action::Resume {
             record.deadline_ms()
@@ -276,6 +279,59 @@ impl Transaction<'_> {
             (true, false) => record.assignment.as_ref().map(|own| own.target.clone()),
             (false, false) => assigned,
         })
+    }
+
+    /// Orders the installation with this number, or else the next one. Returns as [`Self::order`].
+    fn install(
+        &mut self,
+        name: &DeviceName,
+        record: &mut DeviceRecord,
+        (profile, stated, mut terms): (ProfileName, Option<u32>, Terms),
+        only: Option<Device>,
+    ) -> Result<Option<Target>, Refusal> {
+        let (target, last) = (Target::Once(profile.clone()), record.installation_number());
+        let (number, addressees) = (stated.unwrap_or(last.saturating_add(1)), record.addressees());
+        let (index, waits) = match &mut record.assignment {
+            Some(own) if own.request == Some(self.request) && own.target == target => {
+                return self.order(name, record, (Action::Assign(target), terms), only);
+            }
+            _ if number < last => return Ok(None),
+            _ if number > last => {
+                let may_have_run = stated.is_some() && self.inventory.may_have_run(record, number, terms);
+                (self.at.index, may_have_run)
+            }
+            Some(own) if own.is_open_for(&target) => {
+                // A command names a machine's ports one after the other.
+                if let Some(port) = only.filter(|port| !addressees.contains(port)) {
+                    own.only = addressees.into_iter().chain([port]).collect();
+                }
+                self.order(name, record, (Action::Keep, terms), None)?;
+                return Ok((!record.has_expired()).then_some(target));
+            }
+            // The order has not started, and only its profile is another one.
+            Some(own) if own.is_pending() => {
+                terms.deadline_ms = terms.deadline_ms.or(record.deadline_ms());
+                let index = record.installation.order.as_ref().map_or(0, |order| order.index);
+                (index, self.inventory.doubt(record, record.last_start).is_some())
+            }
+            _ => {
+                let other = record.installer().filter(|used| **used != profile).cloned();
+                return other.map_or(Ok(None), |used| {
+                    Err(Refusal::NumberUsed(name.clone(), number, used))
+                });
+            }
+        };
+        let assigned = self.order(name, record, (Action::Assign(target), terms), only)?;
+        record
+            .assignment
+            .iter_mut()
+            .for_each(|own| own.needs_resume |= waits);
+        record.installation.order = Some(Order {
+            number,
+            profile,
+            index,
+        });
+        Ok(assigned)
     }
 
     fn check_sheet(&self) -> Result<(), Refusal> {
@@ -332,13 +388,9 @@ impl Transaction<'_> {
             (Action::Resume, Some(own), _) => own.only.clone(),
             (.., only) => BTreeSet::from_iter(only),
         };
-        // A script of an earlier release was set to `local` by its one-time boot.
-        let may_be_installed = record.last_start > 0
-            || current
-                .as_ref()
-                .is_some_and(|own| own.target == Target::Local && own.request.is_none());
+        let may_be_installed = record.may_be_installed();
         let target = match action {
-            Action::Keep => return Ok(None),
+            Action::Keep | Action::Order(..) => return Ok(None),
             Action::Unassign | Action::Remove => {
                 record.assignment = None;
                 return Ok(None);
@@ -397,6 +449,7 @@ impl Transaction<'_> {
                 self.replaced.extend(record.profile().cloned());
             }
         }
+        record.installation.end.take_if(|_| assignment.is_pending());
         record.assignment = Some(assignment);
     }
 

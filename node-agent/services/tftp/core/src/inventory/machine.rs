@@ -45,8 +45,8 @@ pub enum Hold {
         "another device with the same UUID or serial number has started a one-time boot, and may be the same machine"
     )]
     SameMachine,
-    /// An old sheet would otherwise erase a machine that is in use.
-    #[error("a sheet or resource has assigned it to a device that may be installed already")]
+    /// An old order would otherwise erase a machine that is in use.
+    #[error("the group lacks the device's history, so it may be installed already")]
     Installed,
     /// The profile has since got a loader that cannot confirm.
     #[error("its profile has a loader of its own, which cannot confirm a one-time boot")]
@@ -235,7 +235,11 @@ impl Inventory {
     }
 
     /// The device and the ticket's random number, if its assignment is pending or this very boot has used it.
-    fn confirmed(&self, confirmation: &Confirmation, files: &dyn StoredFiles) -> Option<(DeviceName, u64)> {
+    pub(super) fn confirmed(
+        &self,
+        confirmation: &Confirmation,
+        files: &dyn StoredFiles,
+    ) -> Option<(DeviceName, u64)> {
         let (choice, (name, record), generation, nonce) = match confirmation {
             Confirmation::Ticket {
                 identity,

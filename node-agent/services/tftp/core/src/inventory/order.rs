@@ -1,19 +1,18 @@
-//! The rules for what sheets and resources order. Such a file outlives any group's memory, so it may be old. Pure.
+//! The limits of an order. The playbook or manifest that gives it outlives any group's memory, so it may be old. Pure.
 //!
 //! - An order with a deadline never starts after it. The log records that, so no reader needs a clock.
-//! - An order that arrives after its deadline replaces no other assignment.
 //! - An order without a deadline waits for an administrator if the group knows that it lacks history.
-//! - No file assigns a profile that installs permanently, unless it says so.
+//! - No resource assigns a profile that installs permanently, unless it says so.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use crate::inventory::{
-    Action, At, DeviceName, DeviceRecord, Edit, Inventory, Profile, ProfileName, Refusal, Target,
+    At, DeviceName, DeviceRecord, Installation, Inventory, Profile, ProfileName, Refusal, Target,
 };
 
-/// What a sheet or resource says about an assignment besides its target.
+/// What a command or resource says about an assignment besides its target.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     /// The wall time from which a one-time boot no longer starts, in milliseconds since the Unix epoch.
@@ -50,6 +49,7 @@ impl DeviceRecord {
     pub fn for_cache(&self) -> Self {
         let mut copy = Self {
             deadline: None,
+            installation: Installation::default(),
             ..self.clone()
         };
         if let Some(assignment) = &mut copy.assignment {
@@ -109,29 +109,6 @@ impl Inventory {
                     .for_each(|deadline| deadline.has_passed = true);
             });
         }
-    }
-
-    /// Applies the rules for rows that do not depend on what a row changes. The leader calls it before it writes the entry.
-    /// `now_ms` is the group's wall time.
-    ///
-    /// # Errors
-    /// When a row says that a profile which installs is for every boot, and does not confirm that.
-    pub fn screen(&self, rows: &mut [(Edit, Terms)], now_ms: u64) -> Result<(), Refusal> {
-        for (edit, terms) in rows {
-            let Action::Import(target) = &edit.action else {
-                continue;
-            };
-            self.check_permanent((&edit.device, target, *terms), &BTreeSet::new())?;
-            let record = self.device(&edit.device).map(|(_, record)| record);
-            let replaces = record.is_some_and(|record| {
-                let assigned = record.assignment.as_ref();
-                assigned.is_some_and(|own| own.target != *target) && record.imported.as_ref() != Some(target)
-            });
-            if replaces && terms.deadline_ms.is_some_and(|deadline| deadline <= now_ms) {
-                (edit.action, *terms) = (Action::Keep, Terms::default());
-            }
-        }
-        Ok(())
     }
 
     /// Checks a new assignment that a sheet or resource makes. The same sheet assigns the profiles in `ordered` once.

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::inventory::profile::{NAME_BYTES_MAX, is_name};
-use crate::inventory::{Deadline, Device, ProfileName};
+use crate::inventory::{Deadline, Device, Installation, ProfileName};
 
 /// A device's name. A device that no administrator has named goes by one of its identifiers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub struct DeviceRecord {
     pub variables: BTreeMap<String, String>,
     /// What it boots; `None` for the default profile.
     pub assignment: Option<Assignment>,
-    /// What a sheet last stated. Only a sheet that states something else changes the assignment.
+    /// What [`Action::Import`](crate::inventory::Action::Import) last stated.
     pub imported: Option<Target>,
     /// Whether its last profile used shim. A machine with Secure Boot then needs shim to reach its disk too.
     pub uses_shim: bool,
@@ -46,6 +46,9 @@ pub struct DeviceRecord {
     /// A snapshot stores it with the [`Safeguards`](crate::inventory::Safeguards).
     #[serde(skip)]
     pub(crate) deadline: Option<Deadline>,
+    /// A snapshot stores it apart from the record, and edge caches do not get it.
+    #[serde(skip)]
+    pub installation: Installation,
 }
 
 /// How the group came to know an identifier.
@@ -83,7 +86,7 @@ pub struct Assignment {
     pub started: Option<Started>,
     /// The identifiers for which it was made. If this is empty, it is for all that the device has declared.
     pub only: BTreeSet<Device>,
-    /// Whether a sheet has made it for a device that may be installed already.
+    /// Whether it was made for a device that may be installed already.
     pub needs_resume: bool,
 }
 
@@ -176,7 +179,14 @@ impl DeviceRecord {
         if is_superseded {
             (self.assignment, self.uses_shim, self.deadline) =
                 (other.assignment, other.uses_shim, other.deadline);
+            self.installation.end = other.installation.end;
         }
+        let orders = other
+            .installation
+            .order
+            .into_iter()
+            .chain(self.installation.order.take());
+        self.installation.order = orders.max_by_key(|order| order.number);
         // Two boards may share a UUID, so neither gets a profile that was assigned only to the other.
         if let Some(winner) = &mut self.assignment {
             for (is_other, (devices, own)) in [false, true].into_iter().zip(addressees) {

@@ -154,7 +154,9 @@ impl Inventory {
         }
     }
 
-    pub(crate) fn is_ignored(&self, device: &Device) -> bool {
+    /// Whether an administrator has said that several boards have this identifier.
+    #[must_use]
+    pub fn is_ignored(&self, device: &Device) -> bool {
         self.safeguards
             .as_ref()
             .is_some_and(|own| own.ignored.contains(&device.canonical()))

@@ -1,4 +1,5 @@
 mod declared;
+mod installations;
 mod model;
 mod orders;
 
@@ -150,7 +151,8 @@ impl Group {
     fn reloaded(&self) -> Inventory {
         let bytes = postcard::to_stdvec(&self.inventory).unwrap();
         let inventory = postcard::from_bytes::<Inventory>(&bytes).unwrap().indexed();
-        let inventory = inventory.with_declarations(self.inventory.declarations().clone());
+        let mut inventory = inventory.with_declarations(self.inventory.declarations().clone());
+        inventory.restore_installations(self.inventory.installations());
         match self.inventory.safeguards() {
             Some(safeguards) => inventory.with_safeguards(safeguards),
             None => inventory,

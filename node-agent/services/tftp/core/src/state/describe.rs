@@ -69,6 +69,7 @@ const fn describe_boot(change: &Change) -> &'static str {
         Change::Confirm(_) => "one-time boot reported",
         Change::Migrate(_) => "boot scripts migrated",
         Change::MarkInstaller(_) => "boot profile marked as installing",
+        Change::End(..) => "end of an installation reported",
         Change::Expire => "one-time boots expired",
         Change::Declare(_) | Change::DeclareOnTerms(..) => "boot device or profile of a resource changed",
         Change::Adopt => "safeguards of network boot put in force",

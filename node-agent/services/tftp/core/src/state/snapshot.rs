@@ -24,6 +24,8 @@ const SNAPSHOT_VERSION_DECLARED: u8 = 5;
 const SNAPSHOT_VERSION_SAFEGUARDS: u8 = 6;
 /// The version byte before the senders of uploads, which a whole snapshot of an earlier version follows; since log format 16.
 const SNAPSHOT_VERSION_SENDERS: u8 = 7;
+/// The same before the devices' installations; since log format 17.
+const SNAPSHOT_VERSION_INSTALLATIONS: u8 = 8;
 
 /// The body of a snapshot. The files' sources may follow it; the remaining state is derived from it.
 #[derive(Serialize, Deserialize)]
@@ -40,26 +42,24 @@ impl TftpState {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = self.encode_files();
         if !self.senders.is_empty() {
-            let head = postcard::to_extend(&self.senders, vec![SNAPSHOT_VERSION_SENDERS]);
-            bytes.splice(
-                ..0,
-                head.expect("serializing into a Vec cannot fail when all lengths are known"),
-            );
+            prepend(&mut bytes, SNAPSHOT_VERSION_SENDERS, &self.senders);
+        }
+        let installations = self.inventory.installations();
+        if !installations.is_empty() {
+            prepend(&mut bytes, SNAPSHOT_VERSION_INSTALLATIONS, &installations);
         }
         bytes
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let [SNAPSHOT_VERSION_SENDERS, body @ ..] = bytes else {
-            return Self::decode_files(bytes);
-        };
-        let (senders, rest) = postcard::take_from_bytes(body).map_err(|error| RestoreError {
-            reason: format!("the senders of uploads do not decode: {error}"),
-        })?;
-        Ok(Self {
+        let (installations, rest) = section(bytes, SNAPSHOT_VERSION_INSTALLATIONS)?;
+        let (senders, rest) = section(rest, SNAPSHOT_VERSION_SENDERS)?;
+        let mut state = Self {
             senders,
             ..Self::decode_files(rest)?
-        })
+        };
+        state.inventory.restore_installations(installations);
+        Ok(state)
     }
 
     fn encode_files(&self) -> Vec<u8> {
@@ -109,7 +109,7 @@ impl TftpState {
             Some((version @ SNAPSHOT_VERSION..=SNAPSHOT_VERSION_SAFEGUARDS, body)) => (*version, body),
             Some((version, _)) => {
                 return Err(unreadable(format!(
-                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_SENDERS}"
+                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_INSTALLATIONS}"
                 )));
             }
             None => return Err(unreadable("TFTP state is empty".to_owned())),
@@ -158,6 +158,27 @@ impl TftpState {
             }
         }
         Ok(state)
+    }
+}
+
+fn prepend(snapshot: &mut Vec<u8>, version: u8, section: &impl Serialize) {
+    let head = postcard::to_extend(section, vec![version]);
+    snapshot.splice(
+        ..0,
+        head.expect("serializing into a Vec cannot fail when all lengths are known"),
+    );
+}
+
+/// Splits off what [`prepend`] has added with this version, if it has.
+fn section<'a, T: Default + Deserialize<'a>>(
+    bytes: &'a [u8],
+    version: u8,
+) -> Result<(T, &'a [u8]), RestoreError> {
+    match bytes.strip_prefix(&[version]) {
+        None => Ok((T::default(), bytes)),
+        Some(body) => postcard::take_from_bytes(body).map_err(|error| RestoreError {
+            reason: format!("the part of the TFTP state with version {version} does not decode: {error}"),
+        }),
     }
 }
 

@@ -44,13 +44,15 @@ pub enum Generated {
     Receipt(Option<Confirmation>),
     /// [`RECEIPT`] if the ticket will never be confirmed, and otherwise an error.
     Void(Option<Confirmation>),
+    /// [`RECEIPT`], once the group has recorded whether the installer has succeeded.
+    Ended(Confirmation, bool),
 }
 
 impl Generated {
     /// Whether success tells the machine something, so that no other file may be served instead.
     #[must_use]
     pub const fn is_verdict(&self) -> bool {
-        matches!(self, Self::Receipt(_) | Self::Void(_))
+        matches!(self, Self::Receipt(_) | Self::Void(_) | Self::Ended(..))
     }
 }
 
@@ -69,6 +71,14 @@ pub fn route(state: &TftpState, name: &str) -> Option<Route> {
         "booted" => Some(Generated::Receipt(confirmation(identity.as_ref(), last))),
         "void" => Some(Generated::Void(confirmation(identity.as_ref(), last))),
         "started" | "failed" => text(RECEIPT),
+        "ended" if matches!(last, "done" | "failed") => match &boot {
+            Some(Boot {
+                identity,
+                ticket: Some(ticket),
+            }) => Some(Generated::Ended(ticket.of(identity), last == "done")),
+            // A profile that is assigned for every boot has no installation to end.
+            _ => text(RECEIPT),
+        },
         grub::CONFIG => return Some(select_for_grub(state, identity?)),
         "profiles" => return profile_file(state, last, boot).or_else(|| viewed(identity, name)),
         _ if state.version(&name).is_some() => None,

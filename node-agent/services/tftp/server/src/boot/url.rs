@@ -84,10 +84,10 @@ pub fn identity_in(name: &str) -> Option<Identity> {
         .or_else(|| Identity::parse(rest.strip_prefix("select/")?))
 }
 
-/// Whether a request for this name confirms a one-time boot, which needs a quorum.
+/// Whether a request for this name confirms or ends a one-time boot, which needs a quorum.
 #[must_use]
 pub fn is_confirmation(name: &str) -> bool {
-    split(name).is_some_and(|(_, rest)| rest.starts_with("booted/"))
+    split(name).is_some_and(|(_, rest)| rest.starts_with("booted/") || rest.starts_with("ended/"))
 }
 
 /// The name with the word `ticket` in place of each ticket, so that others may see it.

@@ -80,12 +80,21 @@ pub fn of(
     set("profile", profile.to_string());
     set("profile_url", profile_url(profile, boot, server_url));
     set("server_url", server_url.to_owned());
+    // Devices could store variables of these names before the server had them, so a device's own value stays.
+    for end in ["done", "failed"] {
+        let url = || format!("{}ended/{end}", root_url(boot, server_url));
+        variables.entry(format!("{end}_url")).or_insert_with(url);
+    }
     variables.into_iter().collect()
 }
 
 /// The URL of the profile's directory for this boot, without a final slash.
 #[must_use]
 pub fn profile_url(profile: &ProfileName, boot: Option<&Boot>, server_url: &str) -> String {
+    format!("{}profiles/{profile}", root_url(boot, server_url))
+}
+
+fn root_url(boot: Option<&Boot>, server_url: &str) -> String {
     let view = boot.map(|boot| format!("for/{boot}/")).unwrap_or_default();
-    format!("{server_url}/{ROOT}{view}profiles/{profile}")
+    format!("{server_url}/{ROOT}{view}")
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use replication::{AskError, Leadership, ProposeError, ReplyStream};
 use serde::{Deserialize, Serialize};
-use tftp_core::inventory::{Change, Confirmation, Edited, Identity, Refusal};
+use tftp_core::inventory::{Change, Confirmation, Edited, INSTALLATIONS_FORMAT, Identity, Refusal};
 use tftp_core::state::{Actor, Command, Outcome, TftpState};
 use tokio::time::sleep;
 
@@ -27,6 +27,8 @@ pub enum BootReport {
     Observed(Identity),
     /// It has loaded its one-time profile.
     Loaded(Confirmation),
+    /// Its installer has succeeded, or failed.
+    Ended(Confirmation, bool),
 }
 
 /// Why the inventory was not changed.
@@ -171,6 +173,12 @@ impl<G: Group> FilesOf<G> {
                 return Err(BootError::Refused(Refusal::Void));
             }
             BootReport::Loaded(confirmation) => Change::Confirm(confirmation),
+            BootReport::Ended(..) if self.inner.group.format() < INSTALLATIONS_FORMAT => {
+                return Err(BootError::NotRelayed(
+                    "not all members and edge caches are upgraded".to_owned(),
+                ));
+            }
+            BootReport::Ended(ticket, is_done) => Change::End(ticket, is_done),
         };
         self.change_boot(change).await.map(drop)
     }

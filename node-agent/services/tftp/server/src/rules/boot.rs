@@ -108,8 +108,9 @@ impl Naming {
                 confirm(files, confirmation, request.client).await?;
                 RECEIPT.to_owned()
             }
-            Generated::Receipt(_) => {
-                let why = "only a GET with the ticket of its assignment confirms a one-time boot";
+            Generated::Ended(ticket, is_done) if may_confirm => end(files, ticket, *is_done).await?,
+            Generated::Receipt(_) | Generated::Ended(..) => {
+                let why = "only a GET with the ticket of its assignment confirms or ends a one-time boot";
                 return Err(BootFault::Refused(why.to_owned()));
             }
             Generated::Void(Some(ticket)) if !files.local(|state| route::is_void(state, ticket)) => {
@@ -339,5 +340,19 @@ async fn confirm(files: &Files, confirmation: &Confirmation, client: IpAddr) -> 
     warn!(device, %client, reason, "cannot record a one-time boot; the device waits and retries");
     Err(BootFault::Unavailable(format!(
         "the group cannot record this boot now: {reason}"
+    )))
+}
+
+/// Records an installer's report, and returns the response.
+async fn end(files: &Files, ticket: &Confirmation, is_done: bool) -> Result<String, BootFault> {
+    let report = files.report_boot(BootReport::Ended(ticket.clone(), is_done));
+    let reason = match timeout(CONFIRM_WAIT, report).await {
+        Ok(Ok(())) => return Ok(RECEIPT.to_owned()),
+        Ok(Err(BootError::Refused(refusal))) => return Err(BootFault::Refused(refusal.to_string())),
+        Ok(Err(error)) => error_chain(&error),
+        Err(_) => "no quorum has responded".to_owned(),
+    };
+    Err(BootFault::Unavailable(format!(
+        "the group cannot record this report now: {reason}"
     )))
 }

@@ -114,6 +114,7 @@ pub(super) fn declared_device(
         action: DeviceAction::Assign,
         profile: Some(device.profile),
         once: device.installation.is_some(),
+        installation: None,
     })?;
     let Action::Assign(target) = checked.action else {
         return Err(invalid("a declared device needs a profile"));
@@ -141,15 +142,17 @@ fn action(edit: &DeviceEdit) -> Result<Action, FileError> {
         (_, false) => parsed(profile).map(Target::Always),
         (_, true) => parsed(profile).map(Target::Once),
     });
+    if edit.installation.is_some_and(|number| number == 0 || !edit.once) {
+        return Err(invalid("`installation` is a number from 1, and needs `once`"));
+    }
     match (edit.action, target.transpose()?, edit.once) {
         (DeviceAction::Assign, Some(target), _) => Ok(Action::Assign(target)),
-        (DeviceAction::Import, Some(target), _) => Ok(Action::Import(target)),
         (DeviceAction::Keep, None, false) => Ok(Action::Keep),
         (DeviceAction::Resume, None, false) => Ok(Action::Resume),
         (DeviceAction::Unassign, None, false) => Ok(Action::Unassign),
         (DeviceAction::Remove, None, false) => Ok(Action::Remove),
         _ => Err(invalid(
-            "the actions `assign` and `import` need `profile`, and no other takes `profile` or `once`",
+            "the action `assign` needs `profile`, and no other takes `profile` or `once`",
         )),
     }
 }

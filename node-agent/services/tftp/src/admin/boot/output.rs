@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use operator_api::admin::boot::{
-    AttachedFile, BootAssignment, BootDevice, BootProfile, BootStage, Declaration,
+    AttachedFile, BootAssignment, BootDevice, BootProfile, BootStage, Declaration, InstallationEnd,
 };
 use tftp_core::state::TftpState;
 use tftp_server::boot::history::History;
@@ -102,14 +102,38 @@ impl Stages {
             });
             (order.profile, order.once) = (Target::Local.to_string(), false);
         }
+        let has_started = record
+            .assignment
+            .as_ref()
+            .is_some_and(|own| own.started.is_some());
+        if let Some(end) = record.installation.end.filter(|_| has_started) {
+            let (word, reason) = match end.is_done {
+                true => ("installed", ""),
+                false => ("failed", "the installer has reported a failure"),
+            };
+            stage = Some(BootStage {
+                stage: word.to_owned(),
+                reason: reason.to_owned(),
+                unix_ms: stage.map_or(0, |stage| stage.unix_ms).max(end.unix_ms),
+            });
+        }
+        let declaration = inventory.declarations().device(name);
         BootDevice {
             name: name.to_string(),
+            installation: match declaration.filter(|known| known.digest.is_some()) {
+                Some(known) => known.installation,
+                None => record.installation_number(),
+            },
+            end: record.installation.end.map(|end| InstallationEnd {
+                done: end.is_done,
+                unix_ms: end.unix_ms,
+            }),
             identifiers: with(Origin::Declared),
             learned: with(Origin::Learned),
             variables: Some(record.variables.clone()),
             assignment: assigned,
             stage,
-            declaration: inventory.declarations().device(name).map(|known| Declaration {
+            declaration: declaration.map(|known| Declaration {
                 digest: known.digest.clone(),
                 installation: known.installation,
             }),

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use cli::output;
 use tftp_server::boot::Platform;
 
 use super::{BootFiles, program};
@@ -63,7 +61,7 @@ impl Loaders {
     }
 
     /// Fails unless this machine or the group has a build.
-    pub(super) fn require(&self, stored: &BootFiles) -> anyhow::Result<()> {
+    pub(super) fn require(&self, stored: &BootFiles<'_>) -> anyhow::Result<()> {
         let lacks =
             |platform: &Platform| !self.builds.contains_key(platform) && !stored.has(platform.loader());
         ensure!(
@@ -75,11 +73,13 @@ impl Loaders {
         Ok(())
     }
 
-    pub(super) async fn store(&self, stored: &BootFiles) -> anyhow::Result<()> {
+    pub(super) async fn store(&self, stored: &BootFiles<'_>) -> anyhow::Result<()> {
         for (platform, build) in &self.builds {
             if self.is_chosen || !stored.has(platform.loader()) {
                 stored.update(platform.loader(), build).await?;
-                writeln!(output::stdout(), "stored iPXE as {}", platform.loader())?;
+                stored
+                    .changes
+                    .say(format_args!("stored iPXE as {}", platform.loader()))?;
             }
         }
         Ok(())

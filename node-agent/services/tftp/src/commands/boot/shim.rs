@@ -105,12 +105,14 @@ impl SecureBoot {
     }
 
     /// Stores GRUB's first configuration, unless the group has one, and prints what the administrator must add.
-    pub(super) async fn store(&self, stored: &BootFiles) -> anyhow::Result<()> {
+    pub(super) async fn store(&self, stored: &BootFiles<'_>) -> anyhow::Result<()> {
         if let Some(name) = &self.config {
             match read_config(stored, name).await? {
                 None => {
                     stored.update(name, grub::entry().as_bytes()).await?;
-                    writeln!(output::stdout(), "stored GRUB's configuration as {name}")?;
+                    stored
+                        .changes
+                        .say(format_args!("stored GRUB's configuration as {name}"))?;
                 }
                 Some(text) if text.lines().any(|line| line.trim() == grub::ENTRY_LINE) => {}
                 Some(_) => writeln!(
@@ -129,18 +131,17 @@ impl SecureBoot {
             other => other,
         };
         let address = address.map_or_else(|| "ADDRESS".to_owned(), |address| address.to_string());
-        Ok(writeln!(
-            output::stdout(),
+        Ok(stored.changes.say(format_args!(
             "GRUB ignores ProxyDHCP, so the DHCP server must name this server, and no boot file:\n  \
              dnsmasq:    dhcp-boot=,,{address}\n  \
              ISC dhcpd:  next-server {address};\n  \
              Kea:        \"next-server\": \"{address}\""
-        )?)
+        ))?)
     }
 }
 
 /// The start of a file of the group; `None` if there is no such file.
-async fn read_config(stored: &BootFiles, name: &str) -> anyhow::Result<Option<String>> {
+async fn read_config(stored: &BootFiles<'_>, name: &str) -> anyhow::Result<Option<String>> {
     let response = stored.leader.ask(|client, _| async move {
         match client.get_file(name).await {
             Err(error) if error.is_not_found() => Ok(None),

@@ -4,21 +4,26 @@ use std::collections::BTreeMap;
 
 use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
+use cli::change::Changes;
 use futures::stream;
+use operator_api::admin::Difference;
+use operator_api::admin::boot::{BootProfile, Marked};
 use sha2::{Digest as _, Sha256};
 
+use super::attached::requested_name;
 use super::input::Input;
 use crate::commands::files;
 
 /// A group's boot files, as they were when the command started.
-pub(crate) struct BootFiles {
+pub(crate) struct BootFiles<'a> {
     pub(crate) leader: Leader,
+    pub(crate) changes: &'a Changes,
     /// The SHA-256 of each file.
     files: BTreeMap<String, String>,
 }
 
-impl BootFiles {
-    pub(crate) async fn read(leader: Leader) -> anyhow::Result<Self> {
+impl<'a> BootFiles<'a> {
+    pub(crate) async fn read(leader: Leader, changes: &'a Changes) -> anyhow::Result<Self> {
         let files = leader
             .ask(|client, _| async move { client.files().await })
             .await?;
@@ -26,16 +31,62 @@ impl BootFiles {
             .into_iter()
             .filter(|file| file.path.starts_with(tftp_server::boot::ROOT));
         let files = files.map(|file| (file.path, file.sha256)).collect();
-        Ok(Self { leader, files })
+        Ok(Self {
+            leader,
+            changes,
+            files,
+        })
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
         self.files.contains_key(name)
     }
 
+    /// Notes whether the group has other content under this name. Returns whether the file must be uploaded.
+    fn is_needed(&self, name: &str, sha256: &str) -> bool {
+        let (stored, new) = (self.files.get(name).cloned(), Some(sha256.to_owned()));
+        let differs = stored != new;
+        self.changes
+            .note(differs.then(|| Difference::new(&format!("file {name}"), "sha256", stored, new)));
+        differs && !self.changes.check
+    }
+
+    /// Stores a profile's record. Returns whether the group had a profile of this name.
+    pub(super) async fn put_profile(&self, name: &str, new: &Marked<BootProfile>) -> anyhow::Result<bool> {
+        let former = self.leader.ask(|client, _| async move {
+            match client.boot_profile(name).await {
+                Err(error) if error.is_not_found() => Ok(None),
+                found => found.map(Some),
+            }
+        });
+        let former = former.await?;
+        // The group keeps the mark for the profile's name.
+        let installs = new.installs || former.as_ref().is_some_and(|own| own.installs);
+        let before = former
+            .as_ref()
+            .map(|own| fields(&own.profile, own.installs))
+            .unwrap_or_default();
+        self.changes.note(Difference::between(
+            &format!("profile {name}"),
+            &before,
+            &fields(&new.profile, installs),
+        ));
+        if !self.changes.check {
+            let put = self
+                .leader
+                .ask(|client, _| async move { client.put_boot_profile(name, new).await })
+                .await?;
+            self.changes.say(format_args!("stored the profile {name}"))?;
+            for (device, problem) in &put.problems {
+                crate::commands::devices::warn_of_problem(device, problem)?;
+            }
+        }
+        Ok(former.is_some())
+    }
+
     /// Stores a small file, unless the group had it already.
     pub(crate) async fn update(&self, name: &str, content: &[u8]) -> anyhow::Result<()> {
-        if self.files.get(name) == Some(&hex::encode(Sha256::digest(content))) {
+        if !self.is_needed(name, &hex::encode(Sha256::digest(content))) {
             return Ok(());
         }
         let stored = self.leader.ask(|client, _| async move {
@@ -48,7 +99,7 @@ impl BootFiles {
     /// Stores a profile's file in `directory`, unless the group had it already.
     pub(super) async fn upload(&self, directory: &str, input: &Input) -> anyhow::Result<()> {
         let name = format!("{directory}{}", input.stored_name());
-        if self.files.get(&name).map(String::as_str) == Some(input.sha256()) {
+        if !self.is_needed(&name, input.sha256()) {
             return Ok(());
         }
         let file = files::put(&self.leader, input.path(), &name, None).await?;
@@ -62,4 +113,26 @@ impl BootFiles {
         );
         Ok(())
     }
+}
+
+fn fields(profile: &BootProfile, installs: bool) -> BTreeMap<String, String> {
+    let fields = [
+        (
+            "loader",
+            profile.loader.clone().unwrap_or_else(|| "ipxe".to_owned()),
+        ),
+        ("kernel", profile.kernel.clone().unwrap_or_default()),
+        ("initrds", profile.initrds.join(" ")),
+        ("cmdline", profile.cmdline.clone()),
+        ("script", profile.script.clone().unwrap_or_default()),
+        ("installs", if installs { "yes" } else { "" }.to_owned()),
+    ];
+    // The group renames the files that a template includes, to keep them from clients.
+    let files = profile.files.iter();
+    let files = files.map(|(name, file)| (format!("files.{}", requested_name(name)), file.stored.clone()));
+    let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
+    fields
+        .map(|(field, value)| (field.to_owned(), value))
+        .chain(files)
+        .collect()
 }

@@ -2,15 +2,17 @@
 
 use std::io::Write as _;
 use std::path::PathBuf;
+use std::process::ExitCode;
 
 use admin_client::leader::Leader;
-use anyhow::{bail, ensure};
+use anyhow::bail;
+use cli::change::Changes;
 use cli::{listing, output, table};
 use operator_api::admin::boot::{BootDevice, DeviceAction, DeviceEdit, Selection};
 use operator_api::config::ServiceKind;
 use tftp_server::boot::inventory::DeviceName;
 
-use super::{Editor, edits, import, list, report, time, warn_of_waiting};
+use super::{Editor, edits, import, list, note_unchanged, time, warn_of_waiting};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -30,17 +32,16 @@ pub(super) enum Command {
     },
     /// Create or change a device. `profiles assign` chooses what it boots.
     Set(SetArgs),
-    /// Create or change a device for each row of a CSV file. A row never installs a device twice.
+    /// Create or change a device for each row of a CSV file. It changes no assignment.
     ///
-    /// The columns are name, mac, uuid, serial, profile, once and install_before. Any other column is a variable.
+    /// The columns are name, mac, uuid and serial. Any other column is a variable.
     Import {
         /// The CSV file.
         sheet: PathBuf,
-        /// Print the new assignments, and change nothing.
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        changes: Changes,
     },
-    /// Print all devices as CSV, which `import` reads. It orders no installation.
+    /// Print all devices and their variables as CSV, which `import` reads.
     Export,
     /// Let one-time boots run that wait, as they do after a restore.
     Resume {
@@ -50,6 +51,8 @@ pub(super) enum Command {
         /// Resume all that wait.
         #[arg(long, conflicts_with = "devices")]
         all: bool,
+        #[command(flatten)]
+        changes: Changes,
     },
     /// Ignore a UUID or serial number that several boards have, so that it causes no conflict.
     Ignore {
@@ -61,6 +64,8 @@ pub(super) enum Command {
         /// The devices.
         #[arg(value_name = "DEVICE", required = true)]
         devices: Vec<DeviceName>,
+        #[command(flatten)]
+        changes: Changes,
     },
 }
 
@@ -86,6 +91,8 @@ pub(super) struct SetArgs {
     /// Its SMBIOS serial number. An empty value removes it.
     #[arg(long, value_name = "TEXT")]
     serial: Option<String>,
+    #[command(flatten)]
+    changes: Changes,
 }
 
 fn variable(text: &str) -> Result<(String, String), &'static str> {
@@ -94,11 +101,10 @@ fn variable(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl Command {
-    pub(super) async fn run(self, mut leader: Leader) -> anyhow::Result<()> {
+    pub(super) async fn run(self, mut leader: Leader) -> anyhow::Result<ExitCode> {
         if let Self::Ls { .. } | Self::Show { .. } = self {
             leader = listing::source(&leader, ServiceKind::Tftp).await?;
         }
-        let editor = Editor::new(&leader);
         let text = match self {
             Self::Ls { json: true } => {
                 listing::json(&list(&leader, Selection::All).await?, leader.is_stale())?
@@ -119,58 +125,85 @@ impl Command {
                     render(&shown)
                 }
             }
-            Self::Set(args) => return report(&editor.apply(&[args.into_edit()]).await?),
-            Self::Import { sheet, dry_run } => return import::run(&leader, &sheet, dry_run).await,
-            Self::Export => return super::export::run(&leader).await,
-            Self::Resume { devices, all } => return resume(&leader, devices, all).await,
+            Self::Set(mut args) => {
+                let changes = std::mem::take(&mut args.changes);
+                Editor::new(&leader, &changes).apply(&[args.into_edit()]).await?;
+                return changes.finish();
+            }
+            Self::Import { sheet, changes } => return import::run(&leader, &sheet, &changes).await,
+            Self::Export => super::export::sheet(&list(&leader, Selection::All).await?)?,
+            Self::Resume {
+                devices,
+                all,
+                changes,
+            } => return resume(&leader, devices, all, &changes).await,
             Self::Ignore { identifier } => {
                 let shared = &identifier.to_string();
-                return leader
+                leader
                     .ask(|client, _| async move { client.ignore_boot_identifier(shared).await })
-                    .await;
+                    .await?;
+                String::new()
             }
-            Self::Rm { devices } => {
-                let edits = edits(&devices, DeviceAction::Remove);
-                if let Some(unknown) = editor
-                    .try_out(&edits)
-                    .await?
-                    .iter()
-                    .find(|edited| !edited.existed)
-                {
-                    bail!(
-                        "there is no device {}, so nothing was changed",
-                        base::printable(&unknown.name)
-                    );
-                }
-                return report(&editor.apply(&edits).await?);
-            }
+            Self::Rm { devices, changes } => return remove(&leader, devices, &changes).await,
         };
-        Ok(output::stdout().write_all(text.as_bytes())?)
+        output::stdout().write_all(text.as_bytes())?;
+        Ok(ExitCode::SUCCESS)
     }
 }
 
-async fn resume(leader: &Leader, mut devices: Vec<DeviceName>, all: bool) -> anyhow::Result<()> {
+async fn remove(leader: &Leader, devices: Vec<DeviceName>, changes: &Changes) -> anyhow::Result<ExitCode> {
+    let mut known = Vec::new();
+    for device in devices {
+        let name = &device.to_string();
+        let is_found = leader.ask(|client, _| async move {
+            match client.boot_device(name).await {
+                Err(error) if error.is_not_found() => Ok(false),
+                found => found.map(|_| true),
+            }
+        });
+        // An identifier without a record may have a stored script.
+        match matches!(device, DeviceName::Identifier(_)) || is_found.await? {
+            true => known.push(device),
+            false => writeln!(output::stderr(), "note: {name} is no device")?,
+        }
+    }
+    let edited = Editor::new(leader, changes)
+        .apply(&edits(&known, DeviceAction::Remove))
+        .await?;
+    note_unchanged(&edited, "is no device")?;
+    changes.finish()
+}
+
+async fn resume(
+    leader: &Leader,
+    mut devices: Vec<DeviceName>,
+    all: bool,
+    changes: &Changes,
+) -> anyhow::Result<ExitCode> {
     if all {
         let waiting = list(leader, Selection::Waiting).await?;
         devices = waiting
             .iter()
             .map(|device| device.name.parse())
             .collect::<Result<_, _>>()?;
-        ensure!(!devices.is_empty(), "no one-time boot waits");
     }
-    let (editor, edits) = (Editor::new(leader), edits(&devices, DeviceAction::Resume));
-    if let Some(idle) = editor
-        .try_out(&edits)
+    let (editor, edits) = (
+        Editor::new(leader, changes),
+        edits(&devices, DeviceAction::Resume),
+    );
+    let unknown = editor
+        .send(&edits, true)
         .await?
-        .iter()
-        .find(|edited| edited.assigned.is_none())
-    {
+        .into_iter()
+        .find(|edited| !edited.existed);
+    if let Some(unknown) = unknown {
         bail!(
-            "{} has no one-time boot that waits, so nothing was changed",
-            base::printable(&idle.name)
+            "there is no device {}, so nothing was changed",
+            base::printable(&unknown.name)
         );
     }
-    report(&editor.apply(&edits).await?)
+    note_unchanged(&editor.apply(&edits).await?, "has no one-time boot that waits")?;
+    changes.finish()
 }
 
 impl SetArgs {
@@ -226,6 +259,13 @@ fn render(device: &BootDevice) -> String {
                 .map(|started| row("started (UTC)", time(started))),
         );
     }
+    rows.extend((device.installation > 0).then(|| row("installation", device.installation.to_string())));
+    rows.extend(device.end.map(|end| {
+        row(
+            if end.done { "done (UTC)" } else { "failed (UTC)" },
+            time(end.unix_ms),
+        )
+    }));
     rows.push(row("stage", progress(device)));
     rows.extend(device.problem.clone().map(|problem| row("problem", problem)));
     let variables = device.variables.iter().flatten();

@@ -1,35 +1,16 @@
 //! `quorate-agent devices export`: prints the devices as a sheet that `devices import` reads.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
 
-use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
-use cli::output;
-use operator_api::admin::boot::{BootDevice, Selection};
+use operator_api::admin::boot::BootDevice;
 use tftp_server::boot::Device;
 
-use super::{import, list};
+use super::import;
 use crate::commands::sheet::Sheet;
 
-pub(super) async fn run(leader: &Leader) -> anyhow::Result<()> {
-    let devices = list(leader, Selection::All).await?;
-    output::stdout().write_all(sheet(&devices)?.as_bytes())?;
-    let orders = devices.iter().flat_map(|device| &device.assignment);
-    if let pending @ 1.. = orders
-        .filter(|order| order.once && order.started_unix_ms.is_none())
-        .count()
-    {
-        writeln!(
-            output::stderr(),
-            "an export orders no installation, so {pending} pending ones are `local` in it"
-        )?;
-    }
-    Ok(())
-}
-
 /// The sheet as CSV (RFC 4180). Fails unless an import of it gives the same variables.
-fn sheet(devices: &[BootDevice]) -> anyhow::Result<String> {
+pub(super) fn sheet(devices: &[BootDevice]) -> anyhow::Result<String> {
     ensure!(!devices.is_empty(), "the group has no devices");
     let variables = devices.iter().map(|device| device.variables.as_ref());
     let variables: Vec<_> = variables
@@ -37,7 +18,7 @@ fn sheet(devices: &[BootDevice]) -> anyhow::Result<String> {
         .context("reading the devices' variables needs a token")?;
     let names = BTreeSet::from_iter(variables.iter().flat_map(|own| own.keys()).map(String::as_str));
     let mut text = line(
-        ["name", "mac", "uuid", "serial", "profile", "once"]
+        ["name", "mac", "uuid", "serial"]
             .into_iter()
             .chain(names.iter().copied()),
     );
@@ -50,22 +31,22 @@ fn sheet(devices: &[BootDevice]) -> anyhow::Result<String> {
     }
     let read = Sheet::parse(text.clone().into()).and_then(|sheet| import::edits(&sheet));
     for (row, own) in read.context(NO_SHEET)?.iter().zip(variables) {
-        let read: &BTreeMap<_, _> = &row.device.variables;
+        let read: &BTreeMap<_, _> = &row.variables;
         if let Some((name, _)) = own
             .iter()
             .find(|(name, value)| read.get(*name).and_then(Option::as_ref) != Some(value))
         {
             anyhow::bail!(
                 "{NO_SHEET}: an import would change the variable `{name}` of {}",
-                base::printable(&row.device.device)
+                base::printable(&row.device)
             );
         }
     }
     Ok(text)
 }
 
-/// The cells before the variables. A one-time boot becomes `local`, so that an old export erases no disk.
-fn cells(device: &BootDevice) -> [String; 6] {
+/// The cells before the variables.
+fn cells(device: &BootDevice) -> [String; 4] {
     let (mut macs, mut uuid, mut serial) = (Vec::new(), "", "");
     for identifier in &device.identifiers {
         match identifier.parse() {
@@ -74,12 +55,7 @@ fn cells(device: &BootDevice) -> [String; 6] {
             _ => serial = identifier.strip_prefix("serial:").unwrap_or(serial),
         }
     }
-    let (profile, once) = match &device.assignment {
-        None => ("", ""),
-        Some(assignment) if assignment.once => ("local", "no"),
-        Some(assignment) => (assignment.profile.as_str(), "no"),
-    };
-    [device.name.as_str(), &macs.join(" "), uuid, serial, profile, once].map(str::to_owned)
+    [device.name.as_str(), &macs.join(" "), uuid, serial].map(str::to_owned)
 }
 
 fn line<'a>(cells: impl Iterator<Item = &'a str>) -> String {
@@ -113,8 +89,8 @@ mod tests {
     fn export_keeps_text_and_orders_no_installation() {
         assert_eq!(
             exported(&json!({"motd": "a,\"b\"\nc"})).unwrap(),
-            "name,mac,uuid,serial,profile,once,motd\r\ndefault,,,,debian,no,\r\n\
-             web1,52:54:00:00:00:01 52:54:00:00:00:02,,CZ1234,local,no,\"a,\"\"b\"\"\nc\"\r\n"
+            "name,mac,uuid,serial,motd\r\ndefault,,,,\r\n\
+             web1,52:54:00:00:00:01 52:54:00:00:00:02,,CZ1234,\"a,\"\"b\"\"\nc\"\r\n"
         );
     }
 

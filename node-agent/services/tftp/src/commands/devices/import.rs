@@ -1,18 +1,18 @@
 //! `quorate-agent devices import`: creates and updates a device for each row of a sheet.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
 use std::path::Path;
+use std::process::ExitCode;
 
 use admin_client::leader::Leader;
-use anyhow::{Context, anyhow, bail, ensure};
-use cli::output;
-use operator_api::admin::boot::{DeviceAction, DeviceEdit, OnTerms};
+use anyhow::{Context, bail, ensure};
+use cli::change::Changes;
+use operator_api::admin::boot::{DeviceEdit, Selection};
 use tftp_server::boot::inventory::DeviceName;
 use tftp_server::boot::{Device, Mac};
 
 use super::Editor;
-use crate::commands::sheet::{Row, Sheet, yes_or_no};
+use crate::commands::sheet::{Row, Sheet};
 
 /// What a column holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,49 +21,42 @@ enum Column {
     Macs,
     Uuid,
     Serial,
-    Profile,
-    Once,
-    InstallBefore,
+    /// What a device boots, which only a command or a resource says.
+    Assignment,
     Variable,
 }
 
-pub(super) async fn run(leader: &Leader, path: &Path, is_dry_run: bool) -> anyhow::Result<()> {
-    let edits = edits(&Sheet::read(path)?).with_context(|| format!("reading {}", path.display()))?;
-    let editor = Editor::new(leader);
-    let edited = if is_dry_run {
-        editor.try_out(&edits).await?
-    } else {
-        editor.apply(&edits).await?
-    };
-    super::report(&edited)?;
+pub(super) async fn run(leader: &Leader, path: &Path, changes: &Changes) -> anyhow::Result<ExitCode> {
+    let sheet = Sheet::read(path)?;
+    let edits = edits(&sheet).with_context(|| format!("reading {}", path.display()))?;
+    let known = BTreeSet::from_iter(
+        super::list(leader, Selection::All)
+            .await?
+            .into_iter()
+            .map(|device| device.name),
+    );
+    for (row, edit) in sheet.rows.iter().zip(&edits) {
+        let is_name = matches!(edit.device.parse(), Ok(DeviceName::Given(_)));
+        let has_identifier = edit.macs.is_some() || edit.uuid.is_some() || edit.serial.is_some();
+        ensure!(
+            !is_name || has_identifier || known.contains(&edit.device),
+            "{}, line {}: `{}` is a new device, and has no MAC address, UUID or serial number",
+            path.display(),
+            row.line,
+            edit.device
+        );
+    }
+    let edited = Editor::new(leader, changes).apply(&edits).await?;
     let new = edited.iter().filter(|edited| !edited.existed).count();
-    let assigned = edited.iter().filter(|edited| edited.assigned.is_some()).count();
-    let ending = if is_dry_run {
-        "; this was a dry run, and nothing was changed"
-    } else {
-        ""
-    };
-    writeln!(
-        output::stdout(),
-        "{} devices: {new} new, {assigned} with a new assignment{ending}",
-        edited.len()
-    )?;
-    let undated = edits
+    let changed = edited
         .iter()
-        .filter(|row| row.device.once && row.install_before_unix_ms.is_none())
+        .filter(|edited| edited.existed && !edited.changes.is_empty())
         .count();
-    if undated > 0 {
-        writeln!(
-            output::stderr(),
-            "warning: installations without a deadline: {undated}. A new group would run them again: add the column `install_before`"
-        )?;
-    }
-    if assigned > 0 {
-        let is_unrecognisable =
-            |row: &OnTerms<DeviceEdit>| row.device.macs.is_none() && row.device.uuid.is_none();
-        crate::commands::profiles::warn_of_proxy_dhcp(leader, edits.iter().any(is_unrecognisable)).await?;
-    }
-    Ok(())
+    changes.say(format_args!(
+        "{} devices: {new} new, {changed} changed",
+        edited.len()
+    ))?;
+    changes.finish()
 }
 
 impl Column {
@@ -72,9 +65,8 @@ impl Column {
             "name" => Self::Name,
             "uuid" => Self::Uuid,
             "serial" | "serialnumber" => Self::Serial,
-            "profile" => Self::Profile,
-            "once" => Self::Once,
-            other if other.starts_with("installbefore") => Self::InstallBefore,
+            "profile" | "once" => Self::Assignment,
+            other if other.starts_with("installbefore") => Self::Assignment,
             other => match other.trim_end_matches(|last: char| last.is_ascii_digit()) {
                 "mac" | "macs" | "macaddress" | "macaddresses" => Self::Macs,
                 _ => Self::Variable,
@@ -83,7 +75,7 @@ impl Column {
     }
 }
 
-pub(super) fn edits(sheet: &Sheet) -> anyhow::Result<Vec<OnTerms<DeviceEdit>>> {
+pub(super) fn edits(sheet: &Sheet) -> anyhow::Result<Vec<DeviceEdit>> {
     let has = |wanted| sheet.columns().any(|name| Column::of(name) == wanted);
     ensure!(
         [Column::Name, Column::Macs, Column::Uuid, Column::Serial]
@@ -91,11 +83,6 @@ pub(super) fn edits(sheet: &Sheet) -> anyhow::Result<Vec<OnTerms<DeviceEdit>>> {
             .any(has),
         "no column identifies the devices: call one `mac`, `uuid`, `serial` or `name`. The columns are: {}",
         Vec::from_iter(sheet.columns()).join(", ")
-    );
-    // Otherwise a renamed column would turn each installation into one at every boot.
-    ensure!(
-        has(Column::Profile) == has(Column::Once),
-        "the columns `profile` and `once` need each other: write `yes` in `once` for an installation, and else `no`"
     );
     let mut variables = BTreeMap::new();
     for column in sheet
@@ -108,8 +95,7 @@ pub(super) fn edits(sheet: &Sheet) -> anyhow::Result<Vec<OnTerms<DeviceEdit>>> {
     }
     let (mut edits, mut lines) = (Vec::new(), BTreeMap::new());
     for row in &sheet.rows {
-        let read = edit(sheet, row).and_then(|(edit, keys)| Ok((assignment(sheet, row, edit)?, keys)));
-        let (edit, keys) = read.with_context(|| format!("line {}", row.line))?;
+        let (edit, keys) = edit(sheet, row).with_context(|| format!("line {}", row.line))?;
         for key in keys {
             if let Some(earlier) = lines
                 .insert(key.clone(), row.line)
@@ -124,21 +110,7 @@ pub(super) fn edits(sheet: &Sheet) -> anyhow::Result<Vec<OnTerms<DeviceEdit>>> {
         }
         edits.push(edit);
     }
-    expect_no_permanent_installer(sheet, &edits).map(|()| edits)
-}
-
-/// The group checks this too, but sees only one request's rows at a time.
-fn expect_no_permanent_installer(sheet: &Sheet, edits: &[OnTerms<DeviceEdit>]) -> anyhow::Result<()> {
-    let ordered = edits.iter().filter(|edit| edit.device.once);
-    let installers = BTreeSet::from_iter(ordered.map(|edit| &edit.device.profile));
-    for (row, edit) in sheet.rows.iter().zip(edits) {
-        ensure!(
-            edit.device.once || edit.every_boot || !installers.contains(&edit.device.profile),
-            "line {} would install at every boot, because another row assigns its profile once: write `local` in `profile`, or `always` in `once`",
-            row.line
-        );
-    }
-    Ok(())
+    Ok(edits)
 }
 
 /// Also returns the name and the identifiers, which no other row may have.
@@ -179,7 +151,9 @@ fn edit(sheet: &Sheet, row: &Row) -> anyhow::Result<(DeviceEdit, Vec<DeviceName>
                 );
                 edit.serial = Some(cell.to_owned());
             }
-            Column::Profile | Column::Once | Column::InstallBefore => {}
+            Column::Assignment => bail!(
+                "a sheet orders nothing: remove the column `{name}`, and run `quorate-agent profiles assign PROFILE DEVICE... [--once]`"
+            ),
         }
     }
     let is_placeholder =
@@ -210,76 +184,23 @@ fn variable(column: &str) -> String {
     }
 }
 
-/// Adds what the row's device is to boot.
-fn assignment(sheet: &Sheet, row: &Row, edit: DeviceEdit) -> anyhow::Result<OnTerms<DeviceEdit>> {
-    let cell = |column| {
-        sheet
-            .cells(row)
-            .find(|(name, _)| Column::of(name) == column)
-            .map_or("", |(_, cell)| cell)
-    };
-    let (profile, once, deadline) = (
-        cell(Column::Profile),
-        cell(Column::Once),
-        cell(Column::InstallBefore),
-    );
-    let mut row = OnTerms::from(edit);
-    if profile.is_empty() {
-        ensure!(
-            once.is_empty(),
-            "the column `profile` is empty: write `local` for the local disk, or empty `once` too to keep the assignment"
-        );
-        return Ok(row);
-    }
-    (row.device.profile, row.device.action) = (Some(profile.to_owned()), DeviceAction::Import);
-    if matches!(profile, "local" | "raspberry-pi") {
-        return Ok(row);
-    }
-    ensure!(
-        !once.is_empty(),
-        "the column `once` is empty: write `yes` for an installation, and else `no`"
-    );
-    row.every_boot = once.eq_ignore_ascii_case("always");
-    let wrong = || {
-        format!(
-            "`{}` in the column `once` is not `yes`, `no` or `always`",
-            once.escape_debug()
-        )
-    };
-    row.device.once = !row.every_boot && yes_or_no(once).with_context(wrong)?;
-    if !deadline.is_empty() {
-        ensure!(
-            row.device.once,
-            "a deadline is for an installation: write `yes` in `once`, or `local` in `profile`"
-        );
-        let time =
-            base::parse::time(deadline, None).map_err(|why| anyhow!("the column `install_before`: {why}"))?;
-        row.install_before_unix_ms = Some(u64::try_from(time.as_millisecond()).unwrap_or(0));
-    }
-    Ok(row)
-}
-
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
 
     use super::*;
 
-    fn read(text: &str) -> Result<Vec<OnTerms<DeviceEdit>>, String> {
+    fn read(text: &str) -> Result<Vec<DeviceEdit>, String> {
         let edits = Sheet::parse(text.into()).and_then(|sheet| edits(&sheet));
         edits.map_err(|error| format!("{error:#}\n"))
     }
 
     #[test]
     fn sheet_from_a_spreadsheet_gives_the_edits_of_the_clean_one() {
-        let clean =
-            read("name,mac,profile,once,bmc_mac\na,525400000001 525400000002,debian,yes,x\n").unwrap();
-        assert_eq!(
-            (clean[0].device.macs.as_ref().unwrap().len(), clean[0].device.once),
-            (2, true)
-        );
-        let saved = "\u{feff}sep=;\r\nName;MAC 1;MAC 2;Serial number;Profile;Once;BMC MAC;\r\n\
-                     a;525400000001;\"525400000002\";Default string;debian;TRUE;x;\r\n;;;\r\n";
+        let clean = read("name,mac,bmc_mac\na,525400000001 525400000002,x\n").unwrap();
+        assert_eq!(clean[0].macs.as_ref().unwrap().len(), 2);
+        let saved = "\u{feff}sep=;\r\nName;MAC 1;MAC 2;Serial number;BMC MAC;\r\n\
+                     a;525400000001;\"525400000002\";Default string;x;\r\n;;;\r\n";
         assert_eq!(read(saved).unwrap(), clean);
     }
 
@@ -287,7 +208,7 @@ mod tests {
     fn any_column_becomes_a_variable() {
         let edits = read("mac,Address,Größe,2nd disk\n525400000001,a,b,c\n").unwrap();
         assert_eq!(
-            Vec::from_iter(edits[0].device.variables.keys()),
+            Vec::from_iter(edits[0].variables.keys()),
             ["_2nd_disk", "_address", "gr__e"]
         );
     }
@@ -297,13 +218,7 @@ mod tests {
         let sheets = [
             "mac,profile,once\n",
             "PXE MAC,BMC MAC\n1,2\n",
-            "mac,profile,one time\n525400000001,debian,yes\n",
-            "mac,profile,once\n525400000001,debian,\n",
-            "mac,profile,once\n525400000001,,no\n",
-            "mac,profile,once,install_before\n525400000001,debian,no,2027-01-31T18:00:00Z\n",
-            "mac,profile,once,Install before\n525400000001,debian,yes,1/2/27\n",
-            "mac,profile,once,Install before (UTC)\n525400000001,debian,yes,1/2/27\n",
-            "mac,profile,once\n525400000001,debian,no\n525400000002,debian,yes\n",
+            "mac,profile,once\n525400000001,debian,yes\n",
             "mac,x\n5.254E+11,1\n",
             "mac,disk\n525400000001,#N/A\n",
             "mac,x\n525400000001,1\n52-54-00-00-00-01,2\n",

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use admin_client::leader::Leader;
 use anyhow::Context;
 use base::printable;
+use cli::change::{self, Changes};
 use cli::output;
 use operator_api::admin::boot::{
     BootDevice, BootDevicesQuery, DeviceAction, DeviceEdit, DeviceEdited, EditsOnTerms, OnTerms,
@@ -20,31 +21,32 @@ impl<T: Clone + Into<OnTerms<DeviceEdit>>> Edit for T {}
 /// Sends the edits of one command. Its retries have one ID, so that none arms a one-time boot again.
 pub(crate) struct Editor<'a> {
     leader: &'a Leader,
+    changes: &'a Changes,
     request_id: u64,
 }
 
 impl<'a> Editor<'a> {
-    pub(crate) fn new(leader: &'a Leader) -> Self {
+    pub(crate) fn new(leader: &'a Leader, changes: &'a Changes) -> Self {
         Self {
             leader,
+            changes,
             request_id: rand::random(),
         }
     }
 
-    /// Returns what the edits would do.
-    pub(crate) async fn try_out(&self, edits: &[impl Edit]) -> anyhow::Result<Vec<DeviceEdited>> {
-        self.send(edits, true).await
-    }
-
-    /// Makes the edits. If they need several requests, it tries all of them first.
+    /// Makes or checks the edits, and reports them. If they need several requests, it tries all of them first.
     pub(crate) async fn apply(&self, edits: &[impl Edit]) -> anyhow::Result<Vec<DeviceEdited>> {
-        if edits.len() > PAGE_DEVICES_MAX {
-            self.try_out(edits).await?;
+        if edits.len() > PAGE_DEVICES_MAX && !self.changes.check {
+            self.send(edits, true).await?;
         }
-        self.send(edits, false).await
+        let edited = self.send(edits, self.changes.check).await?;
+        self.changes
+            .note(edited.iter().flat_map(|edited| edited.changes.clone()));
+        report(&edited, self.changes)?;
+        Ok(edited)
     }
 
-    async fn send(&self, edits: &[impl Edit], dry_run: bool) -> anyhow::Result<Vec<DeviceEdited>> {
+    pub(super) async fn send(&self, edits: &[impl Edit], dry_run: bool) -> anyhow::Result<Vec<DeviceEdited>> {
         let mut edited = Vec::new();
         for page in edits.chunks(PAGE_DEVICES_MAX) {
             let mut body = EditsOnTerms::default();
@@ -83,8 +85,8 @@ pub(crate) async fn check_known(leader: &Leader, devices: &[DeviceName]) -> anyh
         &[DeviceName::Identifier(tftp_server::boot::Device::Default)],
     ]
     .concat();
-    Editor::new(leader)
-        .try_out(&edits(&devices, DeviceAction::Keep))
+    Editor::new(leader, &Changes::default())
+        .send(&edits(&devices, DeviceAction::Keep), true)
         .await
         .map(drop)
 }
@@ -106,16 +108,22 @@ pub(crate) async fn list(leader: &Leader, only: Selection) -> anyhow::Result<Vec
     }
 }
 
-/// Prints the new assignments, and what the administrator must know about them.
-pub(crate) fn report(edited: &[DeviceEdited]) -> anyhow::Result<()> {
+/// Says why some edits have changed nothing, since a mistyped name would otherwise look like a cancellation.
+pub(crate) fn note_unchanged(edited: &[DeviceEdited], why: &str) -> std::io::Result<()> {
+    let mut unchanged = edited.iter().filter(|edited| edited.changes.is_empty());
+    unchanged.try_for_each(|edited| writeln!(output::stderr(), "note: {} {why}", printable(&edited.name)))
+}
+
+/// Prints the new assignments, the changed fields of other devices, and what the administrator must know about them.
+fn report(edited: &[DeviceEdited], changes: &Changes) -> anyhow::Result<()> {
     for edited in edited {
         let name = printable(&edited.name);
         match edited.assigned.as_deref() {
-            Some(assigned) if edited.waiting => writeln!(
-                output::stdout(),
+            Some(assigned) if edited.waiting => changes.say(format_args!(
                 "{name} may be installed already, and boots {assigned} only after `quorate-agent devices resume`"
-            )?,
-            Some(assigned) => writeln!(output::stdout(), "{name} boots {assigned}")?,
+            ))?,
+            Some(assigned) => changes.say(format_args!("{name} boots {assigned}"))?,
+            None if edited.existed => edited.changes.iter().try_for_each(|field| changes.say(change::line(field)))?,
             None => {}
         }
         let started = edited

@@ -5,12 +5,13 @@ use std::path::Path;
 
 use admin_client::leader::Leader;
 use anyhow::{Context, bail, ensure};
+use cli::change::Changes;
 
 use crate::commands::boot::{self, ProfileArgs};
 use crate::commands::sheet::{Row, Sheet, yes_or_no};
 
 /// Reads all files before it stores any profile, so that a mistake in one row changes nothing.
-pub(super) async fn run(leader: &Leader, path: &Path) -> anyhow::Result<()> {
+pub(super) async fn run(leader: &Leader, path: &Path, changes: &Changes) -> anyhow::Result<()> {
     let (sheet, mut profiles, mut names) = (Sheet::read(path)?, Vec::new(), BTreeSet::new());
     for row in &sheet.rows {
         let prepared = async {
@@ -28,7 +29,7 @@ pub(super) async fn run(leader: &Leader, path: &Path) -> anyhow::Result<()> {
         );
     }
     for profile in profiles {
-        profile.store(leader.clone()).await?;
+        profile.store(leader.clone(), changes).await?;
     }
     Ok(())
 }

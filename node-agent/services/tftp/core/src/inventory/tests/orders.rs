@@ -10,7 +10,7 @@ const HOUR_MS: u64 = 3_600_000;
 /// The UUID of each board. The last two share one, which is no known placeholder.
 const BOARDS: [&str; 4] = [UUID, OTHER_UUID, SHARED_UUID, SHARED_UUID];
 const SHARED_UUID: &str = "77112233-4455-6677-8899-aabbccddeeff";
-/// Machines with an even number are in a sheet, and the others in manifests.
+/// Machines with an even number are in a playbook of commands, and the others in manifests.
 const MACHINES: usize = BOARDS.len();
 
 fn always() -> Target {
@@ -30,9 +30,7 @@ impl Group {
     }
 
     fn import_row(&mut self, row: Edit, terms: Terms) -> Result<Vec<Edited>, Refusal> {
-        let mut rows = vec![(row, terms)];
-        self.inventory.screen(&mut rows, self.unix_ms)?;
-        self.apply(Change::edits(rows, self.index, false))
+        self.apply(Change::edits(vec![(row, terms)], self.index, false))
     }
 
     fn at_hour(&mut self, hour: u64) -> &mut Self {
@@ -108,32 +106,6 @@ fn order_that_arrives_expired_needs_more_than_a_new_deadline_and_cancels_no_comm
     assert!(group.import(once(), before(4)).unwrap()[0].is_waiting);
     group.edit(vec![Edit::of(port(1), Action::Resume)]).unwrap();
     assert!(group.clone().installs(&server) && !group.at_hour(4).installs(&server));
-}
-
-#[test]
-fn expired_row_replaces_no_assignment_and_so_revives_no_cancelled_order() {
-    let (mut group, server) = (Group::new(), machine(1, "", ""));
-    group.put_profile("rocky", false);
-    group.at_hour(3).import(once(), before(9)).unwrap();
-    group.assign(port(1), Target::RaspberryPi);
-    group
-        .import(Target::Once("rocky".parse().unwrap()), before(2))
-        .unwrap();
-    group.import(once(), before(9)).unwrap();
-    assert_eq!(group.choice(&server), Choice::RaspberryPi);
-}
-
-#[test]
-fn unchanged_permanent_row_is_refused_once_its_profile_is_known_to_install() {
-    let mut group = Group::new();
-    group.import(always(), Terms::default()).unwrap();
-    group
-        .apply(Change::MarkInstaller("debian".parse().unwrap()))
-        .unwrap();
-    assert!(matches!(
-        group.import(always(), Terms::default()),
-        Err(Refusal::Installs(..))
-    ));
 }
 
 #[test]
@@ -336,7 +308,12 @@ impl Room {
             ..Terms::default()
         };
         if version.machine.is_multiple_of(2) {
-            let mut row = row(&name, &[version.card], Action::Import(version.target.clone()));
+            let action = match &version.target {
+                target if self.is_former => Action::Import(target.clone()),
+                Target::Once(profile) => Action::Order(profile.clone(), Some(version.installation)),
+                _ => Action::Assign(Target::Local),
+            };
+            let mut row = row(&name, &[version.card], action);
             row.uuid = uuid.map(Some);
             self.group.import_row(row, terms).ok();
         } else {

@@ -1,0 +1,75 @@
+//! What the commands that change something share: `--check`, and `--json` with `changed`.
+
+use std::cell::RefCell;
+use std::fmt::Display;
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+use base::printable;
+use operator_api::admin::Difference;
+use serde_json::json;
+
+use crate::output;
+
+/// The exit code of a check that has found a difference.
+pub const EXIT_DIFFERS: u8 = 3;
+
+/// A command's flags, and the differences that it has found.
+#[derive(Debug, Clone, Default, clap::Args)]
+#[group(skip)]
+pub struct Changes {
+    /// Print each field that would change, and change nothing. Exit status: 0 if there is none, and otherwise 3.
+    #[arg(long, alias = "dry-run")]
+    pub check: bool,
+    /// Print the result as JSON, with `changed` and `changes`.
+    #[arg(long)]
+    json: bool,
+    #[arg(skip)]
+    found: RefCell<Vec<Difference>>,
+}
+
+impl Changes {
+    /// Records what the command changes, or would change.
+    pub fn note(&self, found: impl IntoIterator<Item = Difference>) {
+        self.found.borrow_mut().extend(found);
+    }
+
+    /// Prints a line about what was done, unless the flags ask for another output.
+    pub fn say(&self, line: impl Display) -> io::Result<()> {
+        match self.check || self.json {
+            true => Ok(()),
+            false => writeln!(output::stdout(), "{line}"),
+        }
+    }
+
+    /// Prints the output that the flags ask for, and returns the exit code.
+    pub fn finish(&self) -> anyhow::Result<ExitCode> {
+        let (found, mut out) = (self.found.borrow(), output::stdout());
+        if self.json {
+            writeln!(
+                out,
+                "{}",
+                json!({"changed": !found.is_empty(), "changes": *found})
+            )?;
+        } else if self.check {
+            found
+                .iter()
+                .try_for_each(|difference| writeln!(out, "{}", line(difference)))?;
+        }
+        Ok(match self.check && !found.is_empty() {
+            true => ExitCode::from(EXIT_DIFFERS),
+            false => ExitCode::SUCCESS,
+        })
+    }
+}
+
+/// A difference in words, safe for a terminal.
+#[must_use]
+pub fn line(Difference { of, field, from, to }: &Difference) -> String {
+    let [from, to] = [from, to].map(|value| {
+        value
+            .as_ref()
+            .map_or_else(|| "none".to_owned(), |text| format!("`{text}`"))
+    });
+    printable(&format!("{of}: {field}: {from} -> {to}")).to_string()
+}
