@@ -502,4 +502,13 @@ pub struct FileInfo {
     /// the file or a client uploaded it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
+    /// When the file was stored, in milliseconds since the Unix epoch.
+    #[serde(default)]
+    pub modified_unix_ms: u64,
+    /// The address of the client that has uploaded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uploader: Option<std::net::IpAddr>,
+    /// In a listing: whether the rules keep it from all clients, or from all but its uploader.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub private: bool,
 }

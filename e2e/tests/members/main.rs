@@ -75,6 +75,7 @@ mod tftp_ipv6;
 mod tftp_jinja;
 mod tftp_leader_loss;
 mod tftp_names;
+mod tftp_owners;
 mod tftp_phones;
 mod tftp_planned_transfer;
 mod tftp_small_files;

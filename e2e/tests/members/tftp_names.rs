@@ -135,7 +135,7 @@ fn trees_are_imported_listed_exported_and_removed_by_prefix() -> anyhow::Result<
     assert!(out.path().join("a/b").join(latin1).is_file() && out.path().join("y").is_file());
 
     group.cli("files rm --prefix a/")?;
-    group.cli("files rm x absent y").unwrap_err();
+    group.cli_says("files rm x absent y", 0, "there is no file absent")?;
     let listed = group.cli("files ls")?;
     let names = listed.lines().filter_map(|line| line.split(' ').next());
     assert_eq!(Vec::from_iter(names), ["NAME", "a"]);

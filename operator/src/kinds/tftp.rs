@@ -189,6 +189,7 @@ fn file_source(source: &TftpSource) -> Result<FileSource, Invalid> {
         directory: directory.into(),
         prefix: prefix.to_owned(),
         member: None,
+        writable: false,
     };
     let mounted = |prefix: &str| files(&source_directory(source), prefix);
     // The schema guarantees that exactly one of these is set.

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::Bytes;
 
 /// A file source: a directory or URL from which the leader syncs files into the group. A synced file is removed when it
-/// disappears from its source. Syncing never changes a file that an administrator stored or a client uploaded, even if
-/// the source has a file of the same name.
+/// disappears from its source. A name that a source has belongs to it, whoever stored it first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     tag = "type",
@@ -17,8 +16,8 @@ use crate::Bytes;
     deny_unknown_fields
 )]
 pub enum FileSource {
-    /// The files below a directory, such as a mounted ConfigMap. Symbolic links are followed
-    /// only if they point inside the directory. Names that begin with `..` are skipped.
+    /// The files below a directory, such as a mounted ConfigMap. Symbolic links never lead
+    /// outside the directory. Names that begin with `..` are skipped.
     Directory {
         /// The source's name. It must be unique and stable, because each file records its source by name.
         name: String,
@@ -30,6 +29,9 @@ pub enum FileSource {
         /// The name of the only member that reads the directory. Default: the leader, whichever member that is.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         member: Option<String>,
+        /// Whether uploads below the prefix are written back to the directory. It needs `member`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        writable: bool,
     },
     /// One file, over HTTP or HTTPS.
     Http {
@@ -83,6 +85,11 @@ impl FileSource {
                     prefix.len()
                 )
             }
+            Self::Directory {
+                writable: true,
+                member: None,
+                ..
+            } => "writable needs `member`, the machine whose directory gets the uploads".to_owned(),
             Self::Http { url, .. } if !url.starts_with("http://") && !url.starts_with("https://") => {
                 // The URL is not shown: it may hold a password.
                 "url must begin with http:// or https://".to_owned()
@@ -119,7 +126,22 @@ pub(super) fn validate(sources: &[FileSource]) -> Result<(), String> {
             return Err(format!("sources: two have the name `{}`", source.name()));
         }
     }
-    Ok(())
+    let mut writable = Vec::from_iter(sources.iter().filter_map(|source| match source {
+        FileSource::Directory {
+            prefix,
+            writable: true,
+            ..
+        } => Some(format!("/{}/", prefix.trim_matches('/')).replace("//", "/")),
+        _ => None,
+    }));
+    writable.sort();
+    match writable.windows(2).any(|pair| pair[1].starts_with(&pair[0])) {
+        true => Err(
+            "sources: the prefixes of two writable ones overlap, so an upload would belong to both"
+                .to_owned(),
+        ),
+        false => Ok(()),
+    }
 }
 
 fn is_sha256(text: &str) -> bool {

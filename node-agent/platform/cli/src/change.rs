@@ -29,6 +29,12 @@ pub struct Changes {
 }
 
 impl Changes {
+    /// Whether the flags ask for the differences. A command may save the work of finding them otherwise.
+    #[must_use]
+    pub const fn are_wanted(&self) -> bool {
+        self.check || self.json
+    }
+
     /// Records what the command changes, or would change.
     pub fn note(&self, found: impl IntoIterator<Item = Difference>) {
         self.found.borrow_mut().extend(found);
@@ -36,7 +42,7 @@ impl Changes {
 
     /// Prints a line about what was done, unless the flags ask for another output.
     pub fn say(&self, line: impl Display) -> io::Result<()> {
-        match self.check || self.json {
+        match self.are_wanted() {
             true => Ok(()),
             false => writeln!(output::stdout(), "{line}"),
         }

@@ -105,6 +105,9 @@ fn info(path: &FilePath, version: &FileVersion, source: Option<&str>) -> FileInf
         sha256: version.content.to_string(),
         version: version.version,
         source: source.map(str::to_owned),
+        modified_unix_ms: version.modified_unix_ms,
+        uploader: None,
+        private: false,
     }
 }
 
@@ -143,6 +146,7 @@ fn put_error(error: PutError) -> FileError {
         | PutError::OfAnother
         | PutError::Faulty(_)
         | PutError::Exists => FileError::BodyBroken(error_chain(error)),
+        PutError::OfSource(why) => FileError::Inapplicable(why),
         PutError::TooLarge { .. } | PutError::TooManyFiles { .. } => FileError::Full(error_chain(error)),
         PutError::Store(tftp_server::content::ContentError::DiskFull { .. }) => {
             FileError::Full(error_chain(error))
@@ -190,12 +194,21 @@ impl FileStore for Adapter {
             let page = |state: &TftpState| {
                 let after = after.as_deref().unwrap_or_default();
                 let files = state.files_after(after);
-                let files = files.map(|(path, version)| info(path, version, state.origin(path)));
+                let files = files.map(|(path, version)| FileInfo {
+                    uploader: state.sender(path),
+                    ..info(path, version, state.origin(path))
+                });
                 files.take(PAGE_FILES_MAX).collect()
             };
             // The first page is a linearizable read, so that a file that was just uploaded is listed. A follower's copy
             // may be stale, so a follower refuses the request and names the leader.
-            self.read(after.is_some(), page).await
+            let mut files: Vec<FileInfo> = self.read(after.is_some(), page).await?;
+            for file in &mut files {
+                file.private = self
+                    .files
+                    .is_private(&checked(&file.path)?, file.uploader.is_some());
+            }
+            Ok(files)
         })
     }
 
@@ -290,7 +303,9 @@ impl FileStore for Adapter {
                 .parse()
                 .map_err(|error: ParseHashError| FileError::InvalidPath(error.to_string()))?;
             self.replica.caught_up().await;
-            let is_known = self.replica.local(|state| state.content_size(&hash).is_some());
+            let is_known = self
+                .replica
+                .local(|state| state.content_size(&hash).is_some() || state.is_in_trash(&hash));
             if !is_known {
                 return Err(FileError::NotFound(sha256));
             }
@@ -305,7 +320,10 @@ impl FileStore for Adapter {
             self.check_own()?;
             let path = checked(&path)?;
             let removed = match source {
-                None => self.files.remove(path).await,
+                None => match self.files.owned_by_source(&path, false) {
+                    Some(why) => return Err(FileError::Inapplicable(why)),
+                    None => self.files.remove(path).await,
+                },
                 Some(source) => self.files.remove_from(source, path).await,
             };
             match removed {

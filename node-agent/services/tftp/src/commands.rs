@@ -30,7 +30,7 @@ pub(crate) enum TopCommand {
 impl Invocation for TopCommand {
     fn job(self: Box<Self>) -> Job {
         match *self {
-            Self::Files(args) => Job::of(cli::progress::shown(files::run(args))),
+            Self::Files(args) => Job::with_code(cli::progress::shown(files::run(args))),
             Self::Boot(args) => Job::with_code(standalone::run(args)),
             Self::Profiles(args) => Job::with_code(profiles::run(args)),
             Self::Devices(args) => Job::with_code(devices::run(args)),

@@ -118,6 +118,7 @@ impl Local for Flags {
                 directory: root.to_owned(),
                 prefix: String::new(),
                 member: None,
+                writable: false,
             }));
         let uploads = own.uploads.unwrap_or_default().into_iter();
         config.uploads.extend(uploads.map(|prefix| UploadRule {

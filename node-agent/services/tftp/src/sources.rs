@@ -5,9 +5,10 @@
 //! leader resumes where the old one stopped, and does nothing if the files are in sync. `drift.rs` keeps it from undoing
 //! the old leader's changes if their directories differ, and `contact.rs` from undoing a restore.
 //!
-//! No source changes or removes a file that it did not add, or has not seen in its directory.
+//! A name that a source has belongs to it (`claims.rs`). No source changes or removes a file that it has not seen in its directory.
 
 mod baseline;
+mod claims;
 mod contact;
 mod directory;
 mod drift;
@@ -22,6 +23,7 @@ mod records;
 mod settle;
 mod source;
 mod sync;
+mod write_back;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -203,6 +205,10 @@ impl Sources {
         configured: BTreeMap<String, Source>,
     ) {
         while tasks.try_join_next().is_some() {}
+        let owners = configured
+            .iter()
+            .map(|(name, source)| (name.clone(), source.writable.clone()));
+        self.orphans.control.files.set_owners(owners.collect());
         self.orphans.control.configured.send_modify(|known| {
             let definitions = configured
                 .iter()

@@ -32,8 +32,7 @@ use crate::inventory::Inventory;
 pub use command::{Command, NewFile, Outcome};
 pub use hash::{ContentHash, ParseHashError};
 pub use session::{NewSession, SessionId, SessionKey, SessionRecord, TransferMode};
-pub use source_record::SourceChange;
-pub use source_record::SourceRecord;
+pub use source_record::{CLAIM_FORMAT, SourceChange, SourceRecord};
 pub use trash::{Actor, Trashed};
 
 use crate::path::FilePath;

@@ -20,6 +20,7 @@ mod lag;
 mod list;
 mod mirror;
 mod open;
+mod owners;
 mod partial;
 mod peer;
 mod pins;
@@ -59,6 +60,7 @@ pub use forward::{DeclineKind, Declined};
 pub use group::Group;
 pub use import::{IMPORT_FILES_MAX, Import, ImportError, ImportedFile, Skipped, import};
 pub use open::OpenFileOf;
+pub use owners::{Owners, Writable, place_below};
 pub use partial::{FAST_UPLOADS_MAX, PartialUpload, UploadId, UploadSpec};
 pub use peer::FetchError;
 use pins::Pins;
@@ -106,6 +108,7 @@ struct Inner<G: Group> {
     store: ContentStore,
     limits: watch::Sender<FileLimits>,
     sharing: watch::Sender<Option<Sharing>>,
+    ownership: Mutex<owners::Ownership>,
     reviewer: Mutex<Option<review::Reviewer<G>>>,
     /// Set on an edge cache.
     upstream: Mutex<Option<boot::Upstream>>,
@@ -211,6 +214,7 @@ impl<G: Group> FilesOf<G> {
             store,
             limits: watch::Sender::new(limits),
             sharing: watch::Sender::new(None),
+            ownership: Mutex::default(),
             reviewer: Mutex::default(),
             upstream: Mutex::default(),
             holds: Mutex::default(),
@@ -341,6 +345,7 @@ impl<G: Group> FilesOf<G> {
         (content, size): (ContentHash, u64),
         mode: PutMode<'_>,
     ) -> Result<(FileVersion, Vec<String>), PutError> {
+        self.check_owner(&path, mode)?;
         let file = NewFile { path, content, size };
         let accepted = self.review(std::slice::from_ref(&file), &[], mode).await?;
         self.replicate(content, size).await?;
@@ -484,6 +489,7 @@ impl<G: Group> FilesOf<G> {
     /// Fails early, before any data is transferred, if the state machine would reject the put. The check is repeated
     /// when the entry is applied.
     fn check_name(&self, path: &FilePath, mode: PutMode<'_>) -> Result<(), PutError> {
+        self.check_owner(path, mode)?;
         let files_max = self.limits().files_max;
         self.inner.group.local(|state| {
             let is_full = || state.files().len() >= usize::try_from(files_max).unwrap_or(usize::MAX);
@@ -496,6 +502,16 @@ impl<G: Group> FilesOf<G> {
                 _ => Ok(()),
             }
         })
+    }
+
+    /// A source that takes the name after this check takes it once more after the put.
+    fn check_owner(&self, path: &FilePath, mode: PutMode<'_>) -> Result<(), PutError> {
+        let refusal = match mode {
+            PutMode::Replace | PutMode::Force => self.owned_by_source(path, false),
+            PutMode::Upload(_) | PutMode::New(_) => self.owned_by_source(path, true),
+            PutMode::Of(_) => None,
+        };
+        refusal.map_or(Ok(()), |why| Err(PutError::OfSource(why)))
     }
 
     fn check_leads(&self) -> Result<(), PutError> {

@@ -203,6 +203,9 @@ impl HttpServer {
                 None,
             );
         }
+        if let Some(written) = self.files.await_written(&request.name) {
+            written.await;
+        }
         let naming = match self.settings().await {
             Ok(settings) => settings.naming.clone(),
             Err(response) => return (response, None),

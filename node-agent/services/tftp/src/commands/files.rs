@@ -3,9 +3,9 @@
 //! Requests go to the leader, and are retried while there is none. Retries are safe: an upload replaces the whole file,
 //! and a download resumes only if the file has not changed.
 
+mod changes;
 mod export;
 pub(crate) mod import;
-mod removal;
 mod restore;
 mod trash;
 
@@ -13,6 +13,7 @@ use std::fs;
 use std::io::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::sync::Arc;
 
 use admin_client::leader::Leader;
@@ -21,6 +22,7 @@ use anyhow::{Context, ensure};
 use base::atomic::{FileMode, Fsync, StagedFile};
 use base::{printable, progress};
 use clap::builder::{NonEmptyStringValueParser, OsStringValueParser, TypedValueParser};
+use cli::change::Changes;
 use cli::target::Target;
 use cli::{listing, output, table};
 use futures::{StreamExt, TryStreamExt};
@@ -49,6 +51,8 @@ enum Command {
         /// Store a template or table even if it is faulty, or devices would lose their file.
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        changes: Changes,
     },
     /// Download a file.
     Get {
@@ -58,6 +62,9 @@ enum Command {
         /// The file to write; by default standard output.
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
+        /// Read the earlier version with this ID, which `files history` shows.
+        #[arg(long)]
+        id: Option<u64>,
     },
     /// List the files.
     Ls {
@@ -105,6 +112,8 @@ enum Command {
         /// Remove all files whose names have this prefix, such as `debian/`.
         #[arg(long, conflicts_with = "names", value_parser = NonEmptyStringValueParser::new())]
         prefix: Option<String>,
+        #[command(flatten)]
+        changes: Changes,
     },
     /// Upload all files below a directory, named by their relative paths.
     Import {
@@ -117,6 +126,8 @@ enum Command {
         /// Store templates and tables even if they are faulty, or devices would lose their file.
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        changes: Changes,
     },
     /// Copy the files under a prefix from an archive into the running group, as they were at a moment. Previews by default.
     Restore(Box<restore::RestoreArgs>),
@@ -125,27 +136,21 @@ enum Command {
 }
 
 /// Runs the command against the leader.
-pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let leader = args.target.leader(ServiceKind::Tftp)?;
     let mut out = output::stdout();
     match args.command {
-        Command::Put { file, name, force } => {
-            let name = name.map_or_else(|| own_name(&file), Ok)?;
-            progress::expect(fs::metadata(&file).map_or(0, |metadata| metadata.len()));
-            let StoredFile { file: info, warnings } =
-                store(&leader, &file, &name, (None, force, None)).await?;
-            warn(&warnings)?;
-            writeln!(
-                out,
-                "{} ({} bytes, version {})",
-                info.path, info.size, info.version
-            )?;
-        }
-        Command::Get {
+        Command::Put {
+            file,
             name,
-            output: Some(file),
-        } => get_into_file(&leader, &name, &file).await?,
-        Command::Get { name, output: None } => get(&leader, &name, Box::new(std::io::stdout())).await?,
+            force,
+            changes,
+        } => {
+            let name = name.map_or_else(|| own_name(&file), Ok)?;
+            changes::put(&leader, (&file, &name), force, &changes).await?;
+            return changes.finish();
+        }
+        Command::Get { name, output, id } => get_version(&leader, (&name, id), output.as_deref()).await?,
         Command::Ls { prefix, json } => out.write_all(list(&leader, &prefix, json).await?.as_bytes())?,
         Command::Export { target, prefix } => {
             let exported = export::export(&leader, &target, &prefix).await?;
@@ -170,46 +175,47 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
             };
             explain(&leader, &asked, &mut out).await?;
         }
-        Command::Rm { names, prefix: None } => removal::remove_named(&leader, &names).await?,
         Command::Rm {
-            prefix: Some(prefix), ..
+            names,
+            prefix,
+            changes,
         } => {
-            let removed = removal::remove_prefix(&leader, &prefix).await?;
-            writeln!(out, "{removed} files removed")?;
+            changes::rm(&leader, (&names, prefix.as_deref()), &changes).await?;
+            return changes.finish();
         }
-        Command::Import { root, prefix, force } => import_tree(&leader, &root, &prefix, force).await?,
+        Command::Import {
+            root,
+            prefix,
+            force,
+            changes,
+        } => {
+            changes::import(&leader, (&root, &prefix), force, &changes).await?;
+            return changes.finish();
+        }
         Command::Restore(copy) => restore::run(&leader, &copy).await?,
         Command::Trash(command) => trash::run(&leader, command).await?,
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
-fn warn(warnings: &[String]) -> anyhow::Result<()> {
-    for warning in warnings {
-        writeln!(output::stderr(), "quorate-agent: warning: {}", printable(warning))?;
+/// Downloads a file, or its version in the trash, to `output` or standard output.
+async fn get_version(
+    leader: &Leader,
+    (name, id): (&str, Option<u64>),
+    output: Option<&Path>,
+) -> anyhow::Result<()> {
+    let (earlier, mode) = match id {
+        Some(id) => (
+            Some(trash::content_of(leader, name, id).await?),
+            FileMode::OwnerOnly,
+        ),
+        None => (None, FileMode::Default),
+    };
+    let wanted = (name, earlier.as_deref());
+    match output {
+        Some(file) => download(leader, wanted, (file, mode)).await,
+        None => get(leader, wanted, Box::new(std::io::stdout())).await,
     }
-    Ok(())
-}
-
-async fn import_tree(leader: &Leader, root: &Path, prefix: &str, is_forced: bool) -> anyhow::Result<()> {
-    let imported = import::import_into(leader, root, prefix, (None, is_forced)).await?;
-    warn(&imported.warnings)?;
-    for left_out in &imported.left_out {
-        writeln!(output::stderr(), "left out: {left_out}")?;
-    }
-    let files = imported.stored + imported.same;
-    writeln!(
-        output::stdout(),
-        "{files} files, {} bytes, {} unchanged",
-        imported.bytes,
-        imported.same
-    )?;
-    ensure!(
-        imported.failed == 0,
-        "{} files or directories could not be read or stored; the rest is stored",
-        imported.failed
-    );
-    Ok(())
 }
 
 /// Prints how the leader resolves a name, and the rendered file. Fails if the client gets no file.
@@ -336,8 +342,12 @@ pub(crate) async fn remove(leader: &Leader, name: &str, source: Option<&'static 
         .with_context(|| format!("removing {name}"))
 }
 
-/// Downloads the file `name` to the path `file`.
-pub(crate) async fn get_into_file(leader: &Leader, name: &str, file: &Path) -> anyhow::Result<()> {
+/// Downloads a file to the path `file`. `wanted` is as for [`get`].
+pub(crate) async fn download(
+    leader: &Leader,
+    wanted: (&str, Option<&str>),
+    (file, mode): (&Path, FileMode),
+) -> anyhow::Result<()> {
     let writing = || format!("writing {}", file.display());
     // Devices and pipes are written directly, because they cannot be replaced. A regular file is replaced atomically.
     if fs::metadata(file).is_ok_and(|metadata| !metadata.is_file()) {
@@ -345,12 +355,12 @@ pub(crate) async fn get_into_file(leader: &Leader, name: &str, file: &Path) -> a
             .write(true)
             .open(file)
             .with_context(writing)?;
-        return get(leader, name, Box::new(device)).await;
+        return get(leader, wanted, Box::new(device)).await;
     }
     // The file's own name may leave no room for an extension.
     let temporary = file.with_file_name(format!(".quorate-{}.part", std::process::id()));
-    let (staged, out) = StagedFile::create(temporary, FileMode::Default).with_context(writing)?;
-    get(leader, name, Box::new(out)).await?;
+    let (staged, out) = StagedFile::create(temporary, mode).with_context(writing)?;
+    get(leader, wanted, Box::new(out)).await?;
     staged.commit(file, Fsync::No).with_context(writing)
 }
 
@@ -363,8 +373,12 @@ struct DownloadState {
     tag: Option<String>,
 }
 
-/// Downloads a file to `out`. The download resumes after a broken connection.
-async fn get(leader: &Leader, name: &str, out: Box<dyn Write + Send>) -> anyhow::Result<()> {
+/// Downloads a file to `out`, or its version with this SHA-256. The download resumes after a broken connection.
+async fn get(
+    leader: &Leader,
+    (name, sha256): (&str, Option<&str>),
+    out: Box<dyn Write + Send>,
+) -> anyhow::Result<()> {
     let download = Arc::new(Mutex::new(DownloadState {
         out,
         written: 0,
@@ -372,17 +386,20 @@ async fn get(leader: &Leader, name: &str, out: Box<dyn Write + Send>) -> anyhow:
     }));
     let outcome = leader.ask(|client, _| {
         let download = Arc::clone(&download);
-        async move { receive(&client, name, &download).await }
+        async move { receive(&client, (name, sha256), &download).await }
     });
     outcome.await.with_context(|| format!("reading {name}"))
 }
 
 async fn receive(
     client: &AdminClient,
-    name: &str,
+    (name, sha256): (&str, Option<&str>),
     download: &Mutex<DownloadState>,
 ) -> Result<(), ClientError> {
-    let response = client.get_file(name).await?;
+    let response = match sha256 {
+        Some(sha256) => client.content(sha256).await?,
+        None => client.get_file(name).await?,
+    };
     let tag = response
         .headers()
         .get(hyper::header::ETAG)
@@ -443,33 +460,24 @@ fn own_name(file: &Path) -> anyhow::Result<String> {
 }
 
 fn render(files: &[FileInfo]) -> String {
-    let row = |file: &FileInfo| {
-        let digest: String = file.sha256.chars().take(DIGEST_CHARS).collect();
+    let rows = files.iter().map(|file| {
+        let time =
+            jiff::Timestamp::from_millisecond(i64::try_from(file.modified_unix_ms).unwrap_or_default());
         [
             file.path.clone(),
             file.size.to_string(),
             file.version.to_string(),
-            digest,
+            file.sha256.chars().take(DIGEST_CHARS).collect(),
+            format!("{:.0}", time.unwrap_or_default()),
+            file.uploader
+                .map_or_else(|| "-".to_owned(), |address| address.to_string()),
+            file.source.clone().unwrap_or_else(|| "-".to_owned()),
         ]
-    };
-    if files.iter().all(|file| file.source.is_none()) {
-        let rows: Vec<_> = files.iter().map(row).collect();
-        return table::render(["NAME", "BYTES", "VERSION", "SHA256"], &rows);
-    }
-    let rows: Vec<_> = files
-        .iter()
-        .map(|file| {
-            let [path, size, version, digest] = row(file);
-            [
-                path,
-                size,
-                version,
-                digest,
-                file.source.clone().unwrap_or_default(),
-            ]
-        })
-        .collect();
-    table::render(["NAME", "BYTES", "VERSION", "SHA256", "SOURCE"], &rows)
+    });
+    table::render(
+        ["NAME", "BYTES", "VERSION", "SHA256", "TIME", "UPLOADER", "SOURCE"],
+        &Vec::from_iter(rows),
+    )
 }
 
 /// Buffer size for reading a local file.

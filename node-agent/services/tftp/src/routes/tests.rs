@@ -40,6 +40,9 @@ fn info(path: &str, size: u64) -> FileInfo {
         sha256: "ab".repeat(32),
         version: 5,
         source: None,
+        modified_unix_ms: 0,
+        uploader: None,
+        private: false,
     }
 }
 

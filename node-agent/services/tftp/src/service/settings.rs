@@ -92,10 +92,20 @@ pub(super) fn sources(effective: &Effective, checks_ca: bool) -> anyhow::Result<
                 directory,
                 prefix,
                 member,
+                writable,
                 ..
             } => {
                 let source = Source::directory(directory, prefix);
                 match member {
+                    Some(member) if *writable => {
+                        source
+                            .tied_to(member)
+                            .taking_uploads(tftp_server::files::Writable {
+                                prefix: prefix.clone(),
+                                member: member.clone(),
+                                directory: (*member == config.name).then(|| directory.clone()),
+                            })
+                    }
                     Some(member) => source.tied_to(member),
                     None if shares_directories => source,
                     None => source.on_each_machine(config.data_dir.join("sources").join(name)),

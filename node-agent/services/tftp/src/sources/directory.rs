@@ -1,6 +1,6 @@
 //! A directory as a file source, such as a mounted ConfigMap or volume.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -15,11 +15,12 @@ use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use sha2::{Digest, Sha256};
 use tftp_core::path::FilePath;
 use tftp_core::state::ContentHash;
-use tftp_server::files::{Import, ImportedFile, Skipped, import};
+use tftp_server::files::{Import, ImportedFile, Skipped, import, place_below};
 use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
 
 use super::file::SourceFile;
+use super::held::Hashes;
 use super::inotify::DirectoryWatch;
 use super::plan::SourceListing;
 
@@ -70,6 +71,7 @@ struct Scan {
     found: BTreeMap<FilePath, ScannedFile>,
     skipped: Vec<Skipped>,
     unread: Vec<FilePath>,
+    private: Hashes,
     id: Option<FileId>,
     location: String,
     is_empty: bool,
@@ -157,8 +159,9 @@ impl Directory {
         self.watch = Some((watch, id));
     }
 
-    /// Scans the directory. Only new and changed files are read and hashed.
-    pub(super) async fn scan(&mut self) -> SourceListing {
+    /// Scans the directory. Only new and changed files are read and hashed. Of the `uploads`, those that are private in the
+    /// directory are listed as they are in the group.
+    pub(super) async fn scan(&mut self, uploads: Hashes) -> SourceListing {
         self.ensure_watch().await;
         let began = Instant::now();
         let (directory, prefix, known) = (
@@ -166,7 +169,10 @@ impl Directory {
             self.prefix.clone(),
             Arc::clone(&self.found),
         );
-        let outcome = tokio::task::spawn_blocking(move || scan(&directory, &prefix, &known)).await;
+        let outcome = tokio::task::spawn_blocking(move || {
+            scan(&directory, &prefix, &known)?.with_private(&directory, &prefix, uploads)
+        })
+        .await;
         let outcome = outcome
             .context("scanning the directory")
             .and_then(|outcome| outcome);
@@ -184,7 +190,7 @@ impl Directory {
         self.log_skipped(&scan);
         let uncertainty = (scan.is_empty && self.filled != scan.id).then(|| {
             format!(
-                "the directory {} is empty: is a mount missing? If not, remove the imported files by hand",
+                "the directory {} is empty: is a mount missing? If not, `quorate-agent files accept SOURCE` removes the imported files",
                 self.directory.display()
             )
         });
@@ -201,6 +207,11 @@ impl Directory {
                 .found
                 .iter()
                 .map(|(path, found)| (path.clone(), found.content))
+                .chain(
+                    scan.private
+                        .into_iter()
+                        .map(|(path, content)| (path, Some(content))),
+                )
                 .collect(),
             trouble: first.map(|first| {
                 format!(
@@ -280,6 +291,7 @@ fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>)
         files,
         skipped,
         unread,
+        ..
     } = import(directory)?;
     let is_empty = std::fs::read_dir(directory)?.next().is_none();
     let location = location(directory)?;
@@ -344,6 +356,26 @@ pub fn location(directory: &Path) -> io::Result<String> {
 }
 
 impl Scan {
+    fn with_private(mut self, directory: &Path, prefix: &str, mut uploads: Hashes) -> anyhow::Result<Self> {
+        let (root, mut places) = (std::fs::canonicalize(directory)?, BTreeSet::new());
+        uploads.retain(|path, _| {
+            let place = place_below(prefix, path).filter(|_| !self.found.contains_key(path));
+            let place = place.map(|place| root.join(place));
+            // Only a file that is certainly gone may be removed from the group.
+            let is_gone = |place: &PathBuf| {
+                place
+                    .symlink_metadata()
+                    .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+            };
+            place.is_some_and(|place| !is_gone(&place) && places.insert(place))
+        });
+        self.skipped.retain(|skipped| !places.contains(&skipped.source));
+        Ok(Self {
+            private: uploads,
+            ..self
+        })
+    }
+
     fn skip(&mut self, source: PathBuf, reason: String) {
         self.skipped.push(Skipped { source, reason });
     }
@@ -456,8 +488,8 @@ mod tests {
 
     /// Scans twice, because the first scan computes no hashes. Returns the name and content of each file.
     async fn scan(directory: &mut Directory) -> Vec<(String, String)> {
-        directory.scan().await;
-        let listing = directory.scan().await;
+        directory.scan(Hashes::new()).await;
+        let listing = directory.scan(Hashes::new()).await;
         let mut found = Vec::new();
         for (path, content) in listing.files {
             let opened = directory.open(&path).await.unwrap();
@@ -528,14 +560,18 @@ mod tests {
         let mut directory = Directory::new(root.path(), "");
         let path = FilePath::try_new("a").unwrap();
         fs::write(root.path().join("a"), "half").unwrap();
-        assert_eq!(directory.scan().await.files[&path], None, "seen once");
+        assert_eq!(
+            directory.scan(Hashes::new()).await.files[&path],
+            None,
+            "seen once"
+        );
         fs::write(root.path().join("a"), "half and half").unwrap();
         assert_eq!(
-            directory.scan().await.files[&path],
+            directory.scan(Hashes::new()).await.files[&path],
             None,
             "it is still being written"
         );
-        assert!(directory.scan().await.files[&path].is_some());
+        assert!(directory.scan(Hashes::new()).await.files[&path].is_some());
     }
 
     #[tokio::test]
@@ -569,7 +605,9 @@ mod tests {
     #[tokio::test]
     async fn directory_that_cannot_be_read_takes_nothing_away() {
         let root = tempfile::tempdir().unwrap();
-        let listing = Directory::new(&root.path().join("gone"), "").scan().await;
+        let listing = Directory::new(&root.path().join("gone"), "")
+            .scan(Hashes::new())
+            .await;
         assert!(listing.trouble.unwrap().contains("gone"));
         assert!(listing.uncertainty.is_some());
     }
@@ -585,22 +623,28 @@ mod tests {
         };
         fill();
         let mut directory = Directory::new(&served, "");
-        assert_eq!(directory.scan().await.uncertainty, None);
+        assert_eq!(directory.scan(Hashes::new()).await.uncertainty, None);
         fs::remove_file(served.join("a")).unwrap();
         assert_eq!(
-            directory.scan().await.uncertainty,
+            directory.scan(Hashes::new()).await.uncertainty,
             None,
             "the directory was emptied"
         );
         // A different, empty directory now has this path, as after an unmount.
         fs::rename(&served, root.path().join("before")).unwrap();
         fs::create_dir(&served).unwrap();
-        assert!(directory.scan().await.uncertainty.is_some());
+        assert!(directory.scan(Hashes::new()).await.uncertainty.is_some());
         // A new leader has no earlier scan to compare with.
-        assert!(Directory::new(&served, "").scan().await.uncertainty.is_some());
+        assert!(
+            Directory::new(&served, "")
+                .scan(Hashes::new())
+                .await
+                .uncertainty
+                .is_some()
+        );
         // The kubelet mounts an empty ConfigMap like any other.
         swap(&served, "1", &[]);
-        assert_eq!(directory.scan().await.uncertainty, None);
+        assert_eq!(directory.scan(Hashes::new()).await.uncertainty, None);
     }
 
     #[tokio::test]

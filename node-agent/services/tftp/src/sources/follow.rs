@@ -109,7 +109,7 @@ async fn keep_syncing(source: &mut Source, sync: &mut SourceSync, pending: &Pend
 
 async fn keep_comparing(source: &mut Source, sync: &mut SourceSync) {
     loop {
-        let listing = source.scan().await;
+        let listing = source.scan(super::held::Hashes::new()).await;
         let rescan = async {
             match listing.files.values().all(Option::is_some) {
                 true => source.changed().await,

@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use net::outbound::Proxies;
 use tftp_core::path::FilePath;
+use tftp_server::files::Writable;
 
 use super::directory::Directory;
 use super::file::SourceFile;
+use super::held::Hashes;
 use super::http::{Download, HttpFile};
 use super::plan::SourceListing;
 
@@ -17,6 +19,7 @@ pub struct Source {
     /// The member that syncs the source; `None` for the leader.
     pub(super) member: Option<String>,
     pub(super) copies: Copies,
+    pub(super) writable: Option<Writable>,
     /// Equal for sources with equal settings.
     pub(super) settings: String,
     /// The settings that decide which files the source gives, as far as they are the same on all members.
@@ -52,6 +55,7 @@ impl Source {
         Self {
             kind: Kind::Directory(Box::new(Directory::new(directory, prefix))),
             member: None,
+            writable: None,
             // The kubelet switches this link to update a mounted ConfigMap.
             copies: if directory.join("..data").is_symlink() {
                 Copies::Lagging
@@ -80,6 +84,7 @@ impl Source {
         Ok(Self {
             kind: Kind::Http(Box::new(Download::new(file, proxies)?)),
             member: None,
+            writable: None,
             copies: Copies::Same,
             definition: format!("{} {}", file.sha256, file.path),
             settings: format!(
@@ -110,10 +115,20 @@ impl Source {
         }
     }
 
-    /// Lists the files that the source currently has.
-    pub(super) async fn scan(&mut self) -> SourceListing {
+    /// Has the uploads below the prefix written back to the directory.
+    #[must_use]
+    pub fn taking_uploads(self, writable: Writable) -> Self {
+        Self {
+            writable: Some(writable),
+            settings: format!("{}, writable", self.settings),
+            ..self
+        }
+    }
+
+    /// Lists the files that the source currently has. `uploads` are those that were written back to it.
+    pub(super) async fn scan(&mut self, uploads: Hashes) -> SourceListing {
         match &mut self.kind {
-            Kind::Directory(directory) => directory.scan().await,
+            Kind::Directory(directory) => directory.scan(uploads).await,
             Kind::Http(download) => SourceListing {
                 location: Some("URL".to_owned()),
                 ..download.listing()

@@ -13,6 +13,7 @@ use tftp_server::files::{DeclineKind, ExpectedContent, Files, PutError, StagedCh
 use tokio::time::Instant;
 
 use super::baseline;
+use super::claims::{Claimant, Claims};
 use super::drift::Drift;
 use super::file::SourceFile;
 use super::held::Hashes;
@@ -31,6 +32,9 @@ pub(super) struct SourceSync {
     pub(super) replica: Replica<TftpState>,
     same: IntGaugeVec,
     records: Records,
+    claims: Claims,
+    /// Whether a change of the group's files may be an upload that tools expect in the directory at once.
+    is_writable: bool,
     /// Files whose import failed and will be retried.
     failures: BTreeMap<FilePath, Failure>,
     settling: Settling,
@@ -77,6 +81,8 @@ impl SourceSync {
             files: orphans.control.files.clone(),
             replica: orphans.control.replica.clone(),
             records: Records::new(name, source, orphans),
+            claims: Claims::default(),
+            is_writable: source.writable.is_some(),
             same: orphans.control.same.clone(),
             failures: BTreeMap::new(),
             settling: Settling::default(),
@@ -194,13 +200,65 @@ impl SourceSync {
         self.replica.health().trouble(self.health_key(), alarm);
     }
 
-    /// Scans the source and applies the differences to the group, once the source has stopped changing.
-    pub(super) async fn scan(&mut self, source: &mut Source) -> SyncOutcome {
-        let listing = source.scan().await;
+    /// Scans the source, with its uploads and the names that it takes. Also returns the alarm of [`Self::hold_back`].
+    async fn prepare(&mut self, source: &mut Source) -> (SourceListing, (Plan, bool), Option<String>) {
+        let (name, files) = (self.name.clone(), self.files.clone());
+        let claimant = Claimant {
+            name: &name,
+            files: &files,
+            format: self.replica.group_format(),
+        };
+        let mut listing = source.scan(self.uploads()).await;
         self.seen = self.replica.local(TftpState::files_changed);
+        self.records.compare(&listing);
+        // A directory that lacks the source's files may be the place of a missing mount.
+        let is_known = listing.location.is_some() && self.records.contact.established().is_some();
+        if let Some(writable) = source.writable.as_ref().filter(|_| is_known)
+            && self.claims.write_back(&claimant, writable).await
+        {
+            listing = source.scan(self.uploads()).await;
+        }
+        if self.records.is_accepted() && listing.location.is_some() {
+            listing.uncertainty = None;
+        }
         let (mut plan, is_accepted) = self.plan(&listing);
         self.records.flush().await;
         let outdated = self.hold_back(&listing, &mut plan, is_accepted).await;
+        let is_outdated = |path: &FilePath| {
+            self.drift
+                .as_ref()
+                .is_some_and(|drift| drift.held.0.contains_key(path))
+        };
+        if !self
+            .claims
+            .take(
+                &claimant,
+                (&listing, source.writable.as_ref()),
+                is_accepted,
+                is_outdated,
+            )
+            .await
+        {
+            return (listing, (plan, is_accepted), outdated);
+        }
+        let (mut plan, is_accepted) = self.plan(&listing);
+        let outdated = self.hold_back(&listing, &mut plan, is_accepted).await;
+        (listing, (plan, is_accepted), outdated)
+    }
+
+    /// The group's files from this source that were written back to it.
+    fn uploads(&self) -> Hashes {
+        self.replica.local(|state| {
+            let own = state
+                .uploads()
+                .filter(|(path, _)| state.origin(path) == Some(&self.name));
+            own.map(|(path, file)| (path.clone(), file.content)).collect()
+        })
+    }
+
+    /// Scans the source and applies the differences to the group, once the source has stopped changing.
+    pub(super) async fn scan(&mut self, source: &mut Source) -> SyncOutcome {
+        let (listing, (plan, is_accepted), outdated) = self.prepare(source).await;
         self.failures
             .retain(|path, _| plan.put.binary_search_by(|(listed, _)| listed.cmp(path)).is_ok());
         let outcome = match self
@@ -216,7 +274,7 @@ impl SourceSync {
         }
         self.compare(&listing, &self.group_files()).await;
         self.log_conflicts(&plan.conflicts);
-        let outdated = self.records.alarm().or(outdated).map(|why| {
+        let outdated = self.records.alarm().or(outdated).or(self.claims.alarm()).map(|why| {
             let (name, quote) = (&self.name, if self.name.contains(' ') { "'" } else { "" });
             format!("file source `{name}`: {why}. `quorate-agent files accept {quote}{name}{quote}` makes the group follow it instead")
         });
@@ -314,11 +372,17 @@ impl SourceSync {
     /// scan, or a failed import is due for a retry.
     pub(super) async fn wait_for_work(&mut self) {
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            if self.is_writable {
+                let is_changed = self.files.await_local(|state| state.files_changed() != self.seen);
+                tokio::time::timeout(POLL_INTERVAL, is_changed).await.ok();
+            } else {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
             self.records.flush().await;
             let is_due = |failure: &Failure| failure.again_at <= Instant::now();
             if self.replica.local(TftpState::files_changed) != self.seen
                 || self.is_lag_overdue()
+                || self.claims.failure.is_some()
                 || self.failures.values().any(is_due)
             {
                 return;
@@ -330,6 +394,7 @@ impl SourceSync {
     pub(super) fn reset(&mut self) {
         self.drift.iter_mut().for_each(Drift::step_down);
         self.records.reset();
+        self.claims = Claims::default();
         self.differs_since = None;
         self.failures.clear();
         self.settling = Settling::default();
@@ -392,7 +457,14 @@ impl SourceSync {
             .iter()
             .find(|(_, failure)| failure.count >= UNHEALTHY_AFTER);
         let uncertain = listing.uncertainty.as_ref().filter(|_| unverified > 0);
-        let reason = match (listing.trouble.as_ref().or(uncertain), lasting) {
+        let reason = match (
+            listing
+                .trouble
+                .as_ref()
+                .or(uncertain)
+                .or(self.claims.failure.as_ref()),
+            lasting,
+        ) {
             (Some(reason), _) => reason.clone(),
             (None, Some((path, failure))) => format!(
                 "{} of its files cannot be imported, including {path}: {}; until then, it replaces and removes no file",
@@ -413,9 +485,12 @@ impl SourceSync {
     }
 
     fn log_conflicts(&mut self, conflicts: &[FilePath]) {
+        let of_others =
+            |state: &TftpState| Vec::from_iter(conflicts.iter().filter(|path| state.origin(path).is_some()));
+        let conflicts = self.replica.local(of_others);
         let conflict_warning = conflicts.first().map_or_else(String::new, |first| {
             format!(
-                "{} of its files are skipped, including `{first}`: a client or another source has stored a file of that name; remove that file",
+                "{} of its files are skipped, including `{first}`: another source has a file of that name",
                 conflicts.len()
             )
         });

@@ -105,7 +105,7 @@ async fn seeds_bootstrap_one_group_and_further_members_join() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn group_is_restored_from_the_backup_of_its_first_seed() {
+async fn group_is_restored_once_only_one_seed_has_a_backup() {
     let mut old = Group::new();
     old.start(0).await;
     old.members[&0].node.initialize(old.group_id).await.unwrap();
@@ -115,24 +115,25 @@ async fn group_is_restored_from_the_backup_of_its_first_seed() {
     let first = machines.seeds.addresses()[0].clone();
     let is_first = |options: &NodeOptions| options.peer_advertise == first;
     let first = machines.options.iter().position(is_first).unwrap();
-    let restore = machines.options[first].restore.take();
+    let (holder, second) = ((first + 1) % 3, (first + 2) % 3);
+    machines.options[first].restore = None;
 
-    // Only the other seeds have the backup: the group must not bootstrap without it.
     for number in 0..3 {
         machines.start(number).await;
     }
-    let node = machines.group.members[&first].node.clone();
+    let node = machines.group.members[&holder].node.clone();
     within("an explanation", async {
-        let is_told = |why: Option<String>| why.is_some_and(|why| why.contains("only the first seed can"));
+        let is_told =
+            |why: Option<String>| why.is_some_and(|why| why.contains("holds a backup to restore too"));
         let mut change = node.watch();
         while !is_told(node.status().alarm) {
             change.changed().await.unwrap();
         }
     })
     .await;
-    machines.stop(first).await;
-    machines.options[first].restore = restore;
-    machines.start(first).await;
+    machines.stop(second).await;
+    machines.options[second].restore = None;
+    machines.start(second).await;
     machines.vote(3).await;
     machines.group.everyone_has("kept").await;
 }

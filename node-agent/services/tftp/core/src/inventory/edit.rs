@@ -291,15 +291,17 @@ impl Transaction<'_> {
     ) -> Result<Option<Target>, Refusal> {
         let (target, last) = (Target::Once(profile.clone()), record.installation_number());
         let (number, addressees) = (stated.unwrap_or(last.saturating_add(1)), record.addressees());
+        let lacks_history = stated.is_some() && self.inventory.lacks_history(record, number);
         let (index, waits) = match &mut record.assignment {
             Some(own) if own.request == Some(self.request) && own.target == target => {
                 return self.order(name, record, (Action::Assign(target), terms), only);
             }
             _ if number < last => return Ok(None),
-            _ if number > last => {
-                let may_have_run = stated.is_some() && self.inventory.may_have_run(record, number, terms);
-                (self.at.index, may_have_run)
+            _ if number > last && lacks_history => {
+                let was_installed = record.installation.order.is_none() && record.may_be_installed();
+                (0, was_installed || self.inventory.is_blind(terms, true))
             }
+            _ if number > last => (self.at.index, false),
             Some(own) if own.is_open_for(&target) => {
                 // A command names a machine's ports one after the other.
                 if let Some(port) = only.filter(|port| !addressees.contains(port)) {
@@ -424,7 +426,14 @@ impl Transaction<'_> {
             }
             Action::Resume => match current {
                 Some(own) if own.request == Some(self.request) => return Ok(Some(own.target)),
-                Some(own) if self.inventory.hold(record).is_some() => own.target,
+                Some(own) if self.inventory.hold(record).is_some() => {
+                    record
+                        .installation
+                        .order
+                        .iter_mut()
+                        .for_each(|order| order.index = self.at.index);
+                    own.target
+                }
                 _ => return Ok(None),
             },
         };

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::inventory::{
-    At, Confirmation, DeviceName, DeviceRecord, Inventory, ProfileName, Refusal, StoredFiles, Target, Terms,
+    At, Confirmation, DeviceName, DeviceRecord, Inventory, ProfileName, Refusal, StoredFiles, Target,
 };
 
 /// The log format that numbered orders and the ends of installations need.
@@ -26,7 +26,7 @@ pub struct Installation {
 pub(super) struct Order {
     pub(super) number: u32,
     pub(super) profile: ProfileName,
-    /// The log index that gave it this number.
+    /// The log index at which the group knew the device's history, or an administrator vouched for it; 0 if neither holds.
     pub(super) index: u64,
 }
 
@@ -86,10 +86,10 @@ impl Inventory {
     }
 
     /// Whether a number that is new to the record may have run in a lost log, in another group, or under a removed record.
-    pub(super) fn may_have_run(&self, record: &DeviceRecord, number: u32, terms: Terms) -> bool {
+    pub(super) fn lacks_history(&self, record: &DeviceRecord, number: u32) -> bool {
         match &record.installation.order {
-            Some(last) => self.is_blind(terms, last.index < self.restored_at),
-            None => record.may_be_installed() || self.is_blind(terms, number > 1 || self.restored_at > 0),
+            Some(last) => last.index <= self.restored_at,
+            None => record.may_be_installed() || number > 1 || self.restored_at > 0,
         }
     }
 

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::TftpState;
+use super::{FileVersion, TftpState};
 use crate::path::FilePath;
 
 /// Since log format 16. Earlier uploads have no entry.
@@ -32,6 +32,14 @@ impl Senders {
 }
 
 impl TftpState {
+    /// The files that have a sender.
+    pub fn uploads(&self) -> impl Iterator<Item = (&FilePath, &FileVersion)> {
+        self.senders
+            .of_files
+            .keys()
+            .filter_map(|path| self.files.get_key_value(path))
+    }
+
     /// The address of the client that has uploaded this file; `None` if it came in another way, or does not exist.
     #[must_use]
     pub fn sender(&self, path: &FilePath) -> Option<IpAddr> {

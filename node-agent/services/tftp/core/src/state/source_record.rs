@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::{Outcome, TftpState};
 use crate::path::FilePath;
 
+/// The log format that [`SourceChange::Claim`] needs.
+pub const CLAIM_FORMAT: u32 = 17;
 /// Maximum number of locations per source. Those of the oldest members give way.
 const LOCATIONS_MAX: usize = 32;
 
@@ -53,6 +55,9 @@ pub enum SourceChange {
     },
     /// Forgets the source. Its remaining files count as manually added.
     Forget,
+    /// Makes the source the owner of files that a command or client has stored, each if it still has this version. An upload
+    /// keeps its sender. It needs [`CLAIM_FORMAT`].
+    Claim(Vec<(FilePath, u64)>),
 }
 
 impl TftpState {
@@ -90,6 +95,13 @@ impl TftpState {
                 for (path, former) in files {
                     if self.origin(&path) == Some(&former) {
                         self.origins.0.insert(path, source.to_owned());
+                    }
+                }
+            }
+            SourceChange::Claim(files) => {
+                for (path, version) in files {
+                    if self.lookup(&path).is_some_and(|file| file.version == version) {
+                        self.origins.0.entry(path).or_insert_with(|| source.to_owned());
                     }
                 }
             }

@@ -230,6 +230,8 @@ fn templates_get_the_variables_of_their_machine() {
     };
     let variables = variables::of(group.state.inventory(), &debian(), Some(&boot), "http://s");
     expect![[r#"
+        done_url=http://s/quorate-boot/for/525400123456_00112233-4455-6677-8899-aabbccddeeff_/ended/done
+        failed_url=http://s/quorate-boot/for/525400123456_00112233-4455-6677-8899-aabbccddeeff_/ended/failed
         mac=52:54:00:12:34:56
         of=00112233-4455-6677-8899-aabbccddeeff
         profile=debian

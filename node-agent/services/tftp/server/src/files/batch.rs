@@ -30,6 +30,9 @@ impl<G: Group> FilesOf<G> {
         if files.is_empty() {
             return Ok(Vec::new());
         }
+        files
+            .iter()
+            .try_for_each(|(path, _)| self.check_owner(path, PutMode::Replace))?;
         let contents = Vec::from_iter(files.iter().map(|(_, bytes)| bytes.clone()));
         if contents.iter().map(|bytes| bytes.len() as u64).sum::<u64>() > self.free() {
             return Err(self.too_large());

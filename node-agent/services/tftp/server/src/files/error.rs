@@ -53,6 +53,9 @@ pub enum PutError {
          stored it"
     )]
     OfAnother,
+    /// The name belongs to the file source that the text names.
+    #[error("{0}")]
+    OfSource(String),
     /// The file exists, and the upload may not overwrite it.
     #[error("a file of that name already exists, and this upload may not overwrite it")]
     Exists,

@@ -85,7 +85,7 @@ impl Declined {
 impl From<PutError> for Declined {
     fn from(error: PutError) -> Self {
         let kind = match &error {
-            PutError::Exists | PutError::OfAnother => DeclineKind::Exists,
+            PutError::Exists | PutError::OfAnother | PutError::OfSource(_) => DeclineKind::Exists,
             PutError::TooLarge { .. }
             | PutError::TooManyFiles { .. }
             | PutError::Store(ContentError::DiskFull { .. })

@@ -3,11 +3,13 @@
 //! An entry that cannot be served never fails the scan: it is reported as skipped, with the reason.
 
 use std::collections::BTreeMap;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::{fs, io};
 
+use rustix::fs::{Mode, OFlags, ResolveFlags};
 use tftp_core::path::{FilePath, without_end_option};
 
 /// Maximum number of files, and of directories, in one import. A larger tree probably means that the path is wrong.
@@ -26,6 +28,8 @@ pub struct Import {
     /// Relative paths of the entries that exist but could not be read, for example because of permissions, a disk error
     /// or an unreachable file server. Nothing is known about them or anything below them. They are also in `skipped`.
     pub unread: Vec<String>,
+    /// The number of skipped links to a directory that contains them. Other servers serve files through those.
+    pub loops: usize,
 }
 
 impl Import {
@@ -81,8 +85,8 @@ pub enum ImportError {
     },
 }
 
-/// Finds all regular files below `dir`. Blocks. Symbolic links are followed if they stay inside `dir`; the target is
-/// then also listed under the link's name.
+/// Finds all regular files below `dir`. Blocks. Symbolic links resolve as in a chroot, unless they lead into `dir`
+/// without one. The target is then also listed under the link's name.
 ///
 /// # Errors
 /// When `dir` cannot be read or holds too many files. Errors of single entries are reported in [`Import::skipped`].
@@ -102,6 +106,7 @@ pub fn import(dir: &Path) -> Result<Import, ImportError> {
         files: BTreeMap::new(),
         skipped: Vec::new(),
         unread: Vec::new(),
+        loops: 0,
     };
     let mut waiting = vec![Rc::new(first)];
     let mut directories = 0;
@@ -129,6 +134,7 @@ pub fn import(dir: &Path) -> Result<Import, ImportError> {
         files: walk.files.into_values().collect(),
         skipped: walk.skipped,
         unread: walk.unread,
+        loops: walk.loops,
     })
 }
 
@@ -188,6 +194,7 @@ struct Walk {
     files: BTreeMap<FilePath, ImportedFile>,
     skipped: Vec<Skipped>,
     unread: Vec<String>,
+    loops: usize,
 }
 
 impl Walk {
@@ -224,11 +231,14 @@ impl Walk {
         };
         let path = FilePath::try_new(&name).map_err(|error| error.to_string())?;
         let unreadable = |error: io::Error| SkipReason::from_io(&name, &error);
-        let target = fs::canonicalize(source).map_err(unreadable)?;
-        // Compare path components, not strings: `/var/data-private` is not inside `/var/data`.
-        if !target.starts_with(&self.root) {
-            return Err("it is a symbolic link that leads outside".into());
-        }
+        let target = match fs::canonicalize(source) {
+            // Compare path components, not strings: `/var/data-private` is not inside `/var/data`.
+            Ok(target) if target.starts_with(&self.root) => target,
+            Ok(_) => self
+                .in_chroot(source)
+                .ok_or("it is a symbolic link that leads outside")?,
+            Err(error) => self.in_chroot(source).ok_or_else(|| unreadable(error))?,
+        };
         let metadata = fs::metadata(&target).map_err(unreadable)?;
         ensure_public(&target, &metadata)?;
         // A link can lead into a directory that the scan skips.
@@ -244,7 +254,8 @@ impl Walk {
                 .ancestors()
                 .any(|directory| directory.path.starts_with(&target))
             {
-                return Err("it is a symbolic link to a directory that contains it".into());
+                self.loops += 1;
+                return Err(self.rule_for_loop(&name, &target).into());
             }
             if parent.ancestors().count() >= DEPTH_MAX {
                 return Err(format!("it is more than {DEPTH_MAX} directories deep").into());
@@ -265,6 +276,27 @@ impl Walk {
         };
         self.files.insert(path, file);
         Ok(None)
+    }
+
+    /// What a path leads to if the scanned directory is the root, as for `tftpd-hpa --secure`.
+    fn in_chroot(&self, source: &Path) -> Option<PathBuf> {
+        let (root, inside) = (
+            fs::File::open(&self.root).ok()?,
+            source.strip_prefix(&self.root).ok()?,
+        );
+        let flags = OFlags::PATH | OFlags::CLOEXEC;
+        let found = rustix::fs::openat2(root, inside, flags, Mode::empty(), ResolveFlags::IN_ROOT).ok()?;
+        let target = fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd())).ok()?;
+        target.starts_with(&self.root).then_some(target)
+    }
+
+    /// Copies under the link's name would double the files, and evade the rules that protect them.
+    fn rule_for_loop(&self, name: &str, target: &Path) -> String {
+        let inside = target.strip_prefix(&self.root).unwrap_or(target).join("");
+        let rule = serde_json::json!({"pattern": format!("^{}/", regex_syntax::escape(name)), "to": [inside.to_string_lossy()]});
+        format!(
+            "it is a symbolic link to a directory that contains it: replace it with the rule {rule} in `names`"
+        )
     }
 
     fn skip(&mut self, source: &Path, skip: SkipReason) {
@@ -355,6 +387,7 @@ mod tests {
         fs::write(root.join("back\\slash"), "").unwrap();
         symlink("boot/deep/b", root.join("link")).unwrap();
         symlink("boot", root.join("boot-2")).unwrap();
+        symlink("/boot/deep/b", root.join("rooted")).unwrap();
         symlink(outside.join("secret"), root.join("leak")).unwrap();
         symlink(&outside, root.join("leaks")).unwrap();
         symlink("..", root.join("boot/up")).unwrap();
@@ -368,7 +401,13 @@ mod tests {
             .collect();
         assert_eq!(
             files,
-            [("a", 2), ("boot-2/deep/b", 3), ("boot/deep/b", 3), ("link", 3)]
+            [
+                ("a", 2),
+                ("boot-2/deep/b", 3),
+                ("boot/deep/b", 3),
+                ("link", 3),
+                ("rooted", 3)
+            ]
         );
         let skipped: Vec<_> = found
             .skipped
@@ -381,7 +420,7 @@ mod tests {
             })
             .collect();
         let outside = "it is a symbolic link that leads outside";
-        let around = "it is a symbolic link to a directory that contains it";
+        let around = r#"it is a symbolic link to a directory that contains it: replace it with the rule {"pattern":"^boot/up/","to":[""]} in `names`"#;
         assert_eq!(skipped.len(), 6, "{skipped:?}");
         for expected in [("leak", outside), ("leaks", outside), ("up", around)] {
             assert!(skipped.contains(&expected), "{expected:?} in {skipped:?}");

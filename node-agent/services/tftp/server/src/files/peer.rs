@@ -94,6 +94,8 @@ pub(super) enum Request {
     Inventory(Option<Cursor>),
     /// Like `Commit`, with the address of the client. It needs log format 16.
     CommitUpload(ForwardedPut, std::net::IpAddr),
+    /// Say whether this file was just written into a writable source of this member.
+    Written(FilePath),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +122,8 @@ pub(super) enum ContentResponse {
     Removed,
     /// The change was committed at this log index.
     Changed { index: u64 },
+    /// The response to [`Request::Written`].
+    Written(Option<super::owners::Written>),
 }
 
 /// Why content could not be fetched.
@@ -278,6 +282,7 @@ impl<G: Group> FilesOf<G> {
                 let files = self.clone();
                 with_keepalives(async move { files.handle_record(source, change).await })
             }
+            Ok(Request::Written(path)) => with_keepalives(self.clone().handle_written(path)),
             Ok(Request::Store(contents)) => with_keepalives(self.clone().handle_store(contents)),
             Ok(Request::Report(report)) => with_keepalives(self.clone().handle_report(report, false)),
             Ok(Request::RelayReport(report)) => with_keepalives(self.clone().handle_report(report, true)),

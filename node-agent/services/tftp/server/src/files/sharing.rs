@@ -41,6 +41,14 @@ impl<G: Group> FilesOf<G> {
         self.inner.sharing.send_replace(Some(sharing));
     }
 
+    /// Whether the rules keep a file from all clients, or from all but its sender.
+    #[must_use]
+    pub fn is_private(&self, path: &FilePath, is_upload: bool) -> bool {
+        let sharing = self.inner.sharing.borrow();
+        let is_private = |own: &Sharing| (own.withholds)(path, false) || is_upload && !(own.is_public)(path);
+        sharing.as_ref().is_none_or(is_private)
+    }
+
     /// Appends [`WITHOUT_RULES`] to an encoded `List` request if this cache has no access rules.
     pub(super) fn marked(&self, request: Bytes) -> Bytes {
         match &*self.inner.sharing.borrow() {

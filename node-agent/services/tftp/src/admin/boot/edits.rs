@@ -34,7 +34,7 @@ impl Adapter {
             .zip(&previewed)
             .filter(|(_, own)| own.before != own.after)
         {
-            // No resource can say that somebody has checked the machine.
+            // No resource can say that an administrator has checked the machine.
             if self.is_pod && device.is_declared && edit.action != Action::Resume {
                 return Err(of_resource(
                     "BootDevice",

@@ -227,13 +227,7 @@ mod tests {
         expect![[r#"
             the sheet has a header, but no rows
             no column identifies the devices: call one `mac`, `uuid`, `serial` or `name`. The columns are: pxe_mac, bmc_mac
-            the columns `profile` and `once` need each other: write `yes` in `once` for an installation, and else `no`
-            line 2: the column `once` is empty: write `yes` for an installation, and else `no`
-            line 2: the column `profile` is empty: write `local` for the local disk, or empty `once` too to keep the assignment
-            line 2: a deadline is for an installation: write `yes` in `once`, or `local` in `profile`
-            line 2: the column `install_before`: `1/2/27` is not a time such as 2026-12-21T09:36:15Z
-            line 2: the column `install_before`: `1/2/27` is not a time such as 2026-12-21T09:36:15Z
-            line 2 would install at every boot, because another row assigns its profile once: write `local` in `profile`, or `always` in `once`
+            line 2: a sheet orders nothing: remove the column `profile`, and run `quorate-agent profiles assign PROFILE DEVICE... [--once]`
             line 2: the column `mac` has a number with an exponent: format the column as text
             line 2: the column `disk` has a formula's error
             lines 2 and 3 both have 52:54:00:00:00:01

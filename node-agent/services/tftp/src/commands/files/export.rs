@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use base::atomic::{FileMode, Fsync, StagedFile};
 use operator_api::admin::FileInfo;
 
-use super::{get_into_file, with_prefix};
+use super::{download, with_prefix};
 
 /// The size of the name in a tar header.
 const HEADER_NAME_BYTES: usize = 100;
@@ -61,7 +61,7 @@ pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyh
             let place = target.join(inside(&file.path)?);
             let directory = place.parent().unwrap_or(target);
             fs::create_dir_all(directory).with_context(|| format!("making {}", directory.display()))?;
-            get_into_file(leader, &file.path, &place).await?;
+            fetch(leader, file, &place).await?;
         }
     }
     Ok(Exported {
@@ -69,6 +69,30 @@ pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyh
         bytes: files.iter().map(|file| file.size).sum(),
         left_out,
     })
+}
+
+/// Downloads a file with its time. Only the owner may read what not every client may.
+async fn fetch(leader: &Leader, file: &FileInfo, place: &Path) -> anyhow::Result<()> {
+    download(
+        leader,
+        (&file.path, None),
+        (place, mode_for(std::slice::from_ref(file))),
+    )
+    .await?;
+    if file.modified_unix_ms > 0 && place.is_file() {
+        let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(file.modified_unix_ms);
+        let dated = fs::File::open(place).and_then(|written| written.set_modified(time));
+        dated.with_context(|| format!("setting the time of {}", place.display()))?;
+    }
+    Ok(())
+}
+
+fn mode_for(files: &[FileInfo]) -> FileMode {
+    if files.iter().any(|file| file.private) {
+        FileMode::OwnerOnly
+    } else {
+        FileMode::Default
+    }
 }
 
 /// The names of all directories that contain one of the files.
@@ -83,11 +107,11 @@ fn directories(files: &[FileInfo]) -> BTreeSet<String> {
 async fn into_archive(leader: &Leader, target: &Path, files: &[FileInfo]) -> anyhow::Result<()> {
     let temporary = |end: &str| target.with_extension(format!("tar.{}.{end}", std::process::id()));
     let writing = || format!("writing {}", target.display());
-    let (archive, out) = StagedFile::create(temporary("part"), FileMode::Default).with_context(writing)?;
+    let (archive, out) = StagedFile::create(temporary("part"), mode_for(files)).with_context(writing)?;
     let download = StagedFile::at(temporary("file"));
     let mut builder = tar::Builder::new(out);
     for file in files {
-        get_into_file(leader, &file.path, download.path()).await?;
+        fetch(leader, file, download.path()).await?;
         append(&mut builder, download.path(), &inside(&file.path)?)
             .with_context(|| format!("adding {} to {}", base::printable(&file.path), target.display()))?;
     }

@@ -84,20 +84,9 @@ pub(super) async fn import_into(
         .await
         .context("listing the group's files")?;
     let known: BTreeMap<String, FileInfo> = known.into_iter().map(|file| (file.path.clone(), file)).collect();
-    let root = dir.to_owned();
-    let mut found = tokio::task::spawn_blocking(move || tftp_server::files::import(&root))
-        .await
-        .context("looking for files")??;
-    for file in &mut found.files {
-        file.path = FilePath::try_new(&format!("{prefix}/{}", file.path)).with_context(|| {
-            format!(
-                "nothing is stored, because --prefix makes the name {} invalid",
-                file.path
-            )
-        })?;
-    }
+    let found = find(dir, prefix).await?;
     let mut imported = Imported {
-        failed: found.unread.len(),
+        failed: found.unread.len() + if source.is_none() { found.loops } else { 0 },
         ..Imported::default()
     };
     let left_out = found.skipped.iter();
@@ -145,6 +134,23 @@ pub(super) async fn import_into(
     Ok(imported)
 }
 
+/// The files below `dir`, under the names that they get with this prefix.
+pub(super) async fn find(dir: &Path, prefix: &str) -> anyhow::Result<Import> {
+    let root = dir.to_owned();
+    let mut found = base::blocking(move || tftp_server::files::import(&root))
+        .await
+        .context("looking for files")??;
+    for file in &mut found.files {
+        file.path = FilePath::try_new(&format!("{prefix}/{}", file.path)).with_context(|| {
+            format!(
+                "nothing is stored, because --prefix makes the name {} invalid",
+                file.path
+            )
+        })?;
+    }
+    Ok(found)
+}
+
 /// Whether the group has not seen its files in `dir`, as after a restore or with another `--tftp-root`.
 async fn is_first_contact(leader: &Leader, dir: &Path) -> anyhow::Result<bool> {
     let seen = leader.ask(|client, _| async move { client.source_locations(LOCAL_ROOT).await });
@@ -167,11 +173,7 @@ async fn import_file(
     let failed =
         |error: &anyhow::Error| FileOutcome::Failed(left_out_as(&file.source, &format!("{error:#}")));
     if let Some(known) = known {
-        // A manual import takes ownership of a file that came from a sync source. Otherwise the file would be deleted
-        // when that source is removed. Files from `--tftp-root` are never deleted in that way, so they keep their
-        // owner.
-        let takes_over = source.is_none() && known.source.as_deref().is_some_and(|of| of != LOCAL_ROOT);
-        if known.size == file.size && !takes_over {
+        if known.size == file.size {
             match digest_of(file.source.clone()).await {
                 Ok(digest) if digest == known.sha256 => return Ok(FileOutcome::Same(file.size)),
                 Ok(_) => {}
@@ -196,7 +198,9 @@ async fn import_file(
         Some(ClientError::Refused { status, .. }) if *status == StatusCode::BAD_REQUEST => Ok(
             FileOutcome::Refused(file.clone(), left_out_as(&file.source, &format!("{error:#}"))),
         ),
-        Some(ClientError::Refused { status, .. }) if *status != StatusCode::INSUFFICIENT_STORAGE => {
+        Some(ClientError::Refused { status, .. })
+            if ![StatusCode::INSUFFICIENT_STORAGE, StatusCode::CONFLICT].contains(status) =>
+        {
             Err(error)
         }
         Some(ClientError::Refused { .. } | ClientError::Invalid(_)) => Ok(failed(&error)),
@@ -272,7 +276,7 @@ impl Imported {
         if self.orphans > 0 {
             text.push_str(&format!(
                 "; the directory is empty, so the {} files imported from it earlier are kept: is its disk mounted? \
-                 `quorate-agent files rm` removes them",
+                 `quorate-agent files accept '{LOCAL_ROOT}'` removes them",
                 self.orphans
             ));
         }
@@ -306,7 +310,7 @@ fn first_of(names: &[String]) -> String {
 }
 
 /// The SHA-256 of a file, in hexadecimal.
-async fn digest_of(file: PathBuf) -> anyhow::Result<String> {
+pub(super) async fn digest_of(file: PathBuf) -> anyhow::Result<String> {
     let read = move || {
         let mut source = File::open(&file)?;
         let (mut digest, mut chunk) = (Sha256::new(), vec![0; super::CHUNK_BYTES]);

@@ -15,8 +15,9 @@ use tftp_core::path::FilePath;
 use tftp_core::state::TftpState;
 use tftp_server::files::ImportedFile;
 
+use super::changes::warn;
 use super::import::batch::send_together;
-use super::{remove, store, warn, with_prefix};
+use super::{remove, store, with_prefix};
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct RestoreArgs {

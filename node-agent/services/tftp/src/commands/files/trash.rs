@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 
 use admin_client::leader::Leader;
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use base::printable;
 use clap::builder::NonEmptyStringValueParser;
 use cli::output::{stderr, stdout};
@@ -113,6 +113,16 @@ pub(super) async fn run(leader: &Leader, command: Command) -> anyhow::Result<()>
         }
     };
     Ok(writeln!(stdout(), "{}", text.trim_end())?)
+}
+
+/// The SHA-256 of the version of `name` that has this ID.
+pub(super) async fn content_of(leader: &Leader, name: &str, id: u64) -> anyhow::Result<String> {
+    let filter = Filter {
+        name: Some(name.to_owned()),
+        id: Some(id),
+        ..Filter::default()
+    };
+    Ok(list(leader, &filter).await?.pop().context(NO_MATCH)?.sha256)
 }
 
 async fn undelete(leader: &Leader, filter: &Filter) -> anyhow::Result<String> {

@@ -11,7 +11,7 @@ use replication::Shutdown;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::commands::files::{get_into_file, put, remove};
+use crate::commands::files::{download, put, remove};
 
 /// A follower and a leader on loopback.
 struct Group {
@@ -73,10 +73,22 @@ async fn file_goes_to_the_leader_and_comes_back() {
     fs::write(&source, &content).unwrap();
     let info = put(&leader, &source, "boot/a b", None).await.unwrap();
     assert_eq!((info.path.as_str(), info.size), ("boot/a b", 3_000_000));
-    get_into_file(&leader, "boot/a b", &copy).await.unwrap();
+    download(
+        &leader,
+        ("boot/a b", None),
+        (&copy, base::atomic::FileMode::Default),
+    )
+    .await
+    .unwrap();
     assert_eq!(fs::read(&copy).unwrap(), content);
     remove(&leader, "boot/a b", None).await.unwrap();
-    let error = get_into_file(&leader, "boot/a b", &copy).await.unwrap_err();
+    let error = download(
+        &leader,
+        ("boot/a b", None),
+        (&copy, base::atomic::FileMode::Default),
+    )
+    .await
+    .unwrap_err();
     assert!(
         format!("{error:#}").contains("there is no file `boot/a b`"),
         "{error:#}"
@@ -112,7 +124,9 @@ async fn broken_download_resumes() {
     let content: Vec<u8> = (0..12_000_000_u32).map(|index| index.to_le_bytes()[1]).collect();
     fs::write(&source, &content).unwrap();
     put(&leader, &source, "a", None).await.unwrap();
-    get_into_file(&leader, "a", &copy).await.unwrap();
+    download(&leader, ("a", None), (&copy, base::atomic::FileMode::Default))
+        .await
+        .unwrap();
     assert!(fs::read(&copy).unwrap() == content, "every byte once, in order");
     group.stop().await;
 }

@@ -66,18 +66,20 @@ proptest! {
     fn no_number_installs_twice_and_a_repeated_command_changes_nothing(steps in steps()) {
         let (mut group, server) = (Group::new(), machine(1, "", ""));
         group.put_profile("rocky", false);
-        let (mut history, mut installed, mut is_forced) = (vec![group.clone()], BTreeSet::new(), false);
+        let (mut history, mut installed) = (vec![group.clone()], BTreeSet::new());
         for step in steps {
             match step {
                 Step::Order(number, profile) => {
-                    let (edit, last) = (Edit::of(port(1), order(profile, Some(number))), group.inventory.installations());
-                    let is_new = last.values().all(|own| own.order.as_ref().is_none_or(|own| own.number < number));
-                    is_forced &= !(group.command(edit.clone()) == Ok(true) && is_new);
+                    let edit = Edit::of(port(1), order(profile, Some(number)));
+                    group.command(edit.clone()).ok();
                     prop_assert_ne!(group.command(edit), Ok(true));
                 }
                 Step::Again => {
-                    is_forced = group.command(Edit::of(port(1), order("debian", None))).unwrap();
+                    group.command(Edit::of(port(1), order("debian", None))).unwrap();
                     prop_assert!(group.clone().installs(&server));
+                    // The administrator vouches for the device, so the numbers of a lost log are free again.
+                    let last = group.inventory.device(&port(1)).unwrap().1.installation_number();
+                    installed.retain(|number| *number < last);
                 }
                 Step::Cancel(action) => {
                     group.command(Edit::of(port(1), action.clone())).unwrap();
@@ -85,7 +87,7 @@ proptest! {
                 }
                 Step::Boot if group.installs(&server) => {
                     let number = group.inventory.device(&port(1)).unwrap().1.installation_number();
-                    prop_assert!(installed.insert(number) || is_forced, "installation {number} runs twice");
+                    prop_assert!(installed.insert(number), "installation {number} runs twice");
                 }
                 Step::Boot => {}
                 Step::Failover => prop_assert_eq!(&group.reloaded(), &group.inventory),
@@ -149,7 +151,7 @@ fn only_the_started_boot_reports_its_end_and_the_record_keeps_the_first_report()
         postcard::to_stdvec(&(order("debian", Some(1)), group.inventory.installations())).unwrap(),
     );
     // Logs and snapshots of format 17 hold these bytes.
-    expect![""].assert_eq(&text);
+    expect!["060664656269616e010101010052540000000101010664656269616e03010001"].assert_eq(&text);
     group.command(Edit::of(port(1), order("debian", None))).unwrap();
     assert_eq!(group.end(), None);
 }

@@ -44,6 +44,19 @@ impl Leader {
         if !open::may_respond(&key) {
             return self.context.options.metrics.request("ignored");
         }
+        let is_read =
+            request.kind == RequestKind::Read && matches!(request.mode, Mode::Octet | Mode::Netascii);
+        if is_read
+            && self.jobs.len() < OPENING_MAX
+            && let Some(written) = self.context.options.files.await_written(&request.path)
+        {
+            let replica = self.context.replica.clone();
+            let job = async move {
+                written.await;
+                Done::AwaitedRules(key, request, replica.await_rules().await)
+            };
+            return self.jobs.push(job.boxed());
+        }
         match self.context.replica.rules() {
             Ok(rules) => self.serve_request(key, request, &rules),
             Err(NoRules::Pending) if self.jobs.len() < OPENING_MAX => {

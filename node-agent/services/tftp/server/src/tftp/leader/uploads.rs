@@ -151,6 +151,9 @@ impl Leader {
         if active.count() >= UPLOADS_MAX || running.len() >= LINGERING_MAX {
             return busy("too many uploads on this server: try again later");
         }
+        if let Some(why) = self.context.options.files.owned_by_source(&wanted.path, true) {
+            return Some(Refusal::new(ErrorCode::AccessViolation, why, "write_refused"));
+        }
         let (replica, naming) = (&self.context.replica, &self.context.settings().naming);
         let exists = || replica.local(|state| naming.find(state, &wanted.path).is_some());
         (!wanted.overwrite && exists()).then(exists_already)
@@ -486,6 +489,7 @@ fn exists_already() -> Refusal {
 fn not_stored(error: &PutError) -> Refusal {
     let (code, message) = match error {
         PutError::Exists => return exists_already(),
+        PutError::OfSource(why) => (ErrorCode::AccessViolation, why.as_str()),
         PutError::Faulty(reason) => (ErrorCode::NotDefined, reason.as_str()),
         PutError::TooLarge { .. } | PutError::TooManyFiles { .. } => {
             (ErrorCode::DiskFull, "the server's storage limit is reached")
