@@ -97,11 +97,17 @@ impl BootSite {
 
     /// The requests of the machine with `mac`, as the member on a server knows them.
     pub fn requests(&self, server: usize, mac: &str) -> anyhow::Result<Vec<DeviceRequest>> {
-        let mut line = format!("devices {mac} --json --admin 127.0.0.1:9401");
-        // The temporary server of `boot` has no data directory there, and needs no token.
-        if self.servers.data(server).join("keys/token").exists() {
-            line += " --token-file /var/lib/quorate/tftp/keys/token";
-        }
+        let logs = self.servers.logs();
+        let temporary = logs
+            .split("data and logs are in ")
+            .nth(1)
+            .and_then(|rest| rest.split_whitespace().next());
+        let line = match temporary {
+            Some(directory) => format!("devices {mac} --json --dir {directory}"),
+            None => format!(
+                "devices {mac} --json --admin 127.0.0.1:9401 --token-file /var/lib/quorate/tftp/keys/token"
+            ),
+        };
         let json = self.servers.at(server).cli(&line)?;
         let Devices { mut devices, .. } = serde_json::from_str(&json)?;
         ensure!(devices.len() == 1, "{devices:?}");
