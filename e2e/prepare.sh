@@ -97,6 +97,8 @@ install_programs() {
     command -v xz >/dev/null || missing+=(xz-utils)
     # The browser for the status page, and a font for it.
     command -v chromium-headless-shell >/dev/null || missing+=(chromium-headless-shell fonts-dejavu-core)
+    # Runs the sample playbook.
+    command -v ansible-playbook >/dev/null || missing+=(ansible-core)
     # The reference for templates.
     /usr/bin/python3 -c 'import jinja2' 2>/dev/null || missing+=(python3-jinja2)
     # What the unpacked Patroni and PostgreSQL need: libraries, none of which runs by itself.

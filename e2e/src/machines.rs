@@ -305,7 +305,9 @@ impl Machines {
         Ok(self.program(number, &[agent()?.into()], words))
     }
 
-    pub(crate) fn program(&self, number: usize, program: &[OsString], words: &[&str]) -> Command {
+    /// Like [`Self::command`], for another program.
+    #[must_use]
+    pub fn program(&self, number: usize, program: &[OsString], words: &[&str]) -> Command {
         let mut command = Command::new("ip");
         command
             .args(["netns", "exec", &format!("m{number}"), "sh", "-c"])

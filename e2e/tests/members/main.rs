@@ -13,6 +13,7 @@ mod adc_real_clients;
 mod adc_swarm;
 mod adc_virtual_ip;
 mod admin;
+mod ansible;
 mod archive;
 mod boot;
 mod boot_networks;

@@ -235,16 +235,8 @@ fn directory_is_followed_while_the_group_runs() -> anyhow::Result<()> {
     std::fs::write(root.path().join("new/file"), "first")?;
     std::fs::remove_file(root.path().join("goes"))?;
     has(&group, &[("by-hand", "stays"), ("new/file", "first")])?;
-    // A file that an administrator put takes precedence. Once it is removed, the directory's file takes its place.
+    // The directory takes the name that an administrator has stored first.
     std::fs::write(root.path().join("by-hand"), "directory")?;
-    std::fs::write(root.path().join("last"), "taken")?;
-    has(
-        &group,
-        &[("by-hand", "stays"), ("last", "taken"), ("new/file", "first")],
-    )?;
-    std::fs::remove_file(root.path().join("last"))?;
-    has(&group, &[("by-hand", "stays"), ("new/file", "first")])?;
-    group.cli("files rm by-hand")?;
     has(&group, &[("by-hand", "directory"), ("new/file", "first")])?;
     // A new leader watches the directory too.
     group.kill_leader()?;
@@ -263,7 +255,7 @@ fn directory_is_followed_while_the_group_runs() -> anyhow::Result<()> {
 }
 
 #[test]
-fn imported_file_belongs_to_no_source_any_more() -> anyhow::Result<()> {
+fn import_of_an_equal_file_is_refused_for_a_name_of_a_source() -> anyhow::Result<()> {
     let root = tempfile::tempdir()?;
     for name in ["goes", "stays"] {
         std::fs::write(root.path().join(name), "January")?;
@@ -276,18 +268,17 @@ fn imported_file_belongs_to_no_source_any_more() -> anyhow::Result<()> {
     has(&group, &[("goes", "January"), ("stays", "January")])?;
     let copy = tempfile::tempdir()?;
     std::fs::write(copy.path().join("stays"), "January")?;
-    group.import(copy.path())?;
-    for name in ["stays", "goes"] {
-        std::fs::remove_file(root.path().join(name))?;
-    }
-    has(&group, &[("stays", "January")])
+    let import = format!("files import {}", copy.path().display());
+    group
+        .cli_says(&import, 1, "belongs to the file source `boot`")
+        .map(drop)
 }
 
 #[test]
 fn restart_changes_only_what_the_directory_brought() -> anyhow::Result<()> {
     let root = tempfile::tempdir()?;
     std::fs::create_dir(root.path().join("backup"))?;
-    for name in ["backup/switch.cfg", "changes", "goes"] {
+    for name in ["backup/owned.cfg", "changes", "goes"] {
         std::fs::write(root.path().join(name), "January")?;
     }
     let mut group = Group::start_with(GroupOptions {
@@ -295,18 +286,23 @@ fn restart_changes_only_what_the_directory_brought() -> anyhow::Result<()> {
         tftp_root: Some(root.path().to_owned()),
         ..GroupOptions::default()
     })?;
-    let january = ["backup/switch.cfg", "changes", "goes"].map(|name| (name, "January"));
+    let january = ["backup/owned.cfg", "changes", "goes"].map(|name| (name, "January"));
     has(&group, &january)?;
     let local = group.scratch().join("switch.cfg");
     let curl = Client::Curl { block_size: 512 };
     upload(&group, curl, &local, "backup/switch.cfg", b"December")?;
+    upload(&group, curl, &local, "backup/owned.cfg", b"December").unwrap_err();
     std::fs::write(root.path().join("changes"), "December")?;
     std::fs::remove_file(root.path().join("goes"))?;
     group.stop()?;
     group.launch()?;
     has(
         &group,
-        &[("backup/switch.cfg", "December"), ("changes", "December")],
+        &[
+            ("backup/owned.cfg", "January"),
+            ("backup/switch.cfg", "December"),
+            ("changes", "December"),
+        ],
     )
 }
 

@@ -212,7 +212,7 @@ fn files_of_a_moved_source_keep_their_rule_until_they_are_gone() -> anyhow::Resu
             machines.await_cli("files ls", 0, "keys/k")?;
             apply(machines, source("key"))?;
             responds(curl("http://10.0.0.100/keys/k"), 403)?;
-            machines.cli("files rm keys/k")?;
+            machines.cli("files accept keys")?;
             eventually("the rule ends", DEADLINE, || {
                 responds(curl("http://10.0.0.100/keys/k"), 404)
             })

@@ -29,6 +29,16 @@ pub struct Changes {
 }
 
 impl Changes {
+    /// For a command that has these flags itself.
+    #[must_use]
+    pub fn new(check: bool, json: bool) -> Self {
+        Self {
+            check,
+            json,
+            ..Self::default()
+        }
+    }
+
     /// Whether the flags ask for the differences. A command may save the work of finding them otherwise.
     #[must_use]
     pub const fn are_wanted(&self) -> bool {

@@ -16,6 +16,7 @@ use member::config::{ServiceCheck, document};
 use operator_api::admin::config::{ApplyConfig, ConfigShown, EditConfig, Writer};
 use operator_api::config::group::FILE_OPTIONS;
 
+use crate::change::Changes;
 use crate::target::Target;
 use crate::{listing, output};
 
@@ -24,7 +25,7 @@ use crate::{listing, output};
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// Print a listing as JSON.
+    /// Print a listing as JSON. For `apply`: print `changed` and `changes`.
     #[arg(long, global = true)]
     json: bool,
     /// For `show` and `edit`: use YAML instead of JSON.
@@ -59,6 +60,9 @@ enum Command {
     Apply {
         /// A member's configuration file, or the output of `show`.
         file: PathBuf,
+        /// Print each option that would change, and change nothing. Exit status: 0 if there is none, and otherwise 3.
+        #[arg(long)]
+        check: bool,
         #[command(flatten)]
         terms: change::Terms,
     },
@@ -130,9 +134,13 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
                 preview.changes.iter().map(change::lines).collect()
             }
         }
-        Command::Apply { file, terms } => {
+        Command::Apply {
+            file,
+            check: is_check,
+            terms,
+        } => {
             let (group, edit) = args.read(file, check).await?;
-            change::apply(&group, edit, terms).await?
+            return change::apply_file(&group, edit, terms, &Changes::new(*is_check, args.json)).await;
         }
         Command::Edit { editor, terms } => {
             editor::edit(&args.group().await?, (editor, args.yaml), terms, check).await?

@@ -1,6 +1,7 @@
 //! Shows what a change of the configuration will do, asks at a terminal, commits it, and waits for the members.
 
 use std::io::Write as _;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use admin_client::leader::Leader;
@@ -9,6 +10,7 @@ use anyhow::{Context as _, ensure};
 use base::printable;
 use futures::future::join_all;
 use member::config::effects;
+use operator_api::admin::Difference;
 use operator_api::admin::config::{
     ApplyConfig, ConfigApplied, ConfigEdited, ConfigShown, EditConfig, OptionChange, Writer,
 };
@@ -17,6 +19,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{newest, warn};
+use crate::change::Changes;
 use crate::{listing, output};
 
 /// How long `apply` waits for the members to put a version into force, and how often it asks them.
@@ -99,6 +102,34 @@ fn confirm(preview: &ConfigEdited, yes: bool) -> anyhow::Result<bool> {
         ensure!(output::agrees("Continue?")?, "nothing was changed");
     }
     Ok(asks)
+}
+
+/// Like [`apply`], with the output that `changes` asks for.
+pub(super) async fn apply_file(
+    group: &Leader,
+    edit: EditConfig,
+    terms: &Terms,
+    changes: &Changes,
+) -> anyhow::Result<ExitCode> {
+    if changes.are_wanted() {
+        let preview = group.read(|client| preview(client, edit.clone())).await?;
+        if changes.check {
+            explain(&preview)?;
+        }
+        changes.note(
+            preview
+                .changes
+                .into_iter()
+                .map(|OptionChange { option, from, to, .. }| {
+                    let [from, to] = [from, to].map(|value| value.as_ref().map(Value::to_string));
+                    Difference::new("configuration", &option, from, to)
+                }),
+        );
+    }
+    if !changes.check {
+        changes.say(apply(group, edit, terms).await?.trim_end())?;
+    }
+    changes.finish()
 }
 
 pub(super) async fn apply(group: &Leader, mut edit: EditConfig, terms: &Terms) -> anyhow::Result<String> {

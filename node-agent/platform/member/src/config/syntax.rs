@@ -45,6 +45,14 @@ impl Parsed {
         };
         let located = |(line, why): Mistake| format!("{}, line {line}: {why}", path.display());
         let value = value.map_err(|mistake| {
+            let line = text
+                .lines()
+                .nth(usize::try_from(mistake.0.saturating_sub(1)).unwrap_or(usize::MAX));
+            if !is_yaml
+                && line.is_some_and(|line| line.trim_start().starts_with("//") || line.contains(" // "))
+            {
+                return anyhow!("{}: JSON has no comments", located(mistake));
+            }
             match is_yaml || text.trim_start().starts_with('{') || text.trim().is_empty() {
                 true => anyhow!(located(mistake)),
                 false => anyhow!("{}: name it .yaml if it is YAML", located(mistake)),
@@ -226,6 +234,14 @@ mod tests {
             "file.yaml"
         };
         Parsed::new(Path::new(name), text.to_owned())
+    }
+
+    #[test]
+    fn comment_in_json_is_named_as_the_cause() {
+        let error = Parsed::new(Path::new("a.json"), "{\n  // why\n}".to_owned())
+            .err()
+            .unwrap();
+        assert!(error.to_string().ends_with("JSON has no comments"), "{error}");
     }
 
     #[test]

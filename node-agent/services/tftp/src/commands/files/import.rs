@@ -173,7 +173,9 @@ async fn import_file(
     let failed =
         |error: &anyhow::Error| FileOutcome::Failed(left_out_as(&file.source, &format!("{error:#}")));
     if let Some(known) = known {
-        if known.size == file.size {
+        // A manual import must not pass over a source's file, which would vanish with that source. The group refuses the
+        // name, unless the source is no longer configured.
+        if known.size == file.size && (source.is_some() || known.source.is_none()) {
             match digest_of(file.source.clone()).await {
                 Ok(digest) if digest == known.sha256 => return Ok(FileOutcome::Same(file.size)),
                 Ok(_) => {}
