@@ -97,7 +97,7 @@ impl BootSite {
 
     /// The requests of the machine with `mac`, as the member on a server knows them.
     pub fn requests(&self, server: usize, mac: &str) -> anyhow::Result<Vec<DeviceRequest>> {
-        let logs = self.servers.logs();
+        let logs = self.servers.agent(server)?.output();
         let temporary = logs
             .split("data and logs are in ")
             .nth(1)
