@@ -23,7 +23,7 @@ fn difference(name: &str, from: Option<&str>, to: Option<&str>) -> Option<Differ
 
 /// The SHA-256 of a stored file. One whose content is lost counts as missing, so that a put repairs it.
 async fn stored(leader: &Leader, name: &str) -> anyhow::Result<Option<String>> {
-    let head = leader.ask(|client, _| async move {
+    let head = leader.read(|client| async move {
         match client.get_file(name).await {
             Err(ClientError::Refused { .. }) => Ok(None),
             found => Ok(found?
