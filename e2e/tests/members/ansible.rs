@@ -8,11 +8,6 @@ use serde_json::{Value, json};
 
 use super::boot_records::{may_start, server, ticket};
 
-const PLAYBOOK: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../packaging/ansible/boot-server.yml"
-);
-
 /// Runs the playbook on the first machine, and returns the number of tasks that report a change.
 fn play(machines: &Machines, flags: &[&str], more: &Value) -> anyhow::Result<u32> {
     let site = json!({
@@ -20,8 +15,10 @@ fn play(machines: &Machines, flags: &[&str], more: &Value) -> anyhow::Result<u32
         "quorate_kernel": "/var/lib/quorate/linux", "ansible_python_interpreter": "/usr/bin/python3",
     });
     let (inventory, site, more) = (format!("{},", address(1)), site.to_string(), more.to_string());
+    let playbook = e2e::program::source_root().join("packaging/ansible/boot-server.yml");
+    let playbook = playbook.to_string_lossy();
     let words = [
-        "-c", "local", "-i", &inventory, "-e", &site, "-e", &more, PLAYBOOK,
+        "-c", "local", "-i", &inventory, "-e", &site, "-e", &more, &playbook,
     ];
     let mut command = machines.program(1, &["ansible-playbook".into()], &[&words, flags].concat());
     command

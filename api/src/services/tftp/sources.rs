@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::Bytes;
 
 /// A file source: a directory or URL from which the leader syncs files into the group. A synced file is removed when it
-/// disappears from its source. A name that a source has belongs to it, whoever stored it first.
+/// disappears from its source. A name that a source has belongs to it, also if a command or client stored it first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     tag = "type",
