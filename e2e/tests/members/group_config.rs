@@ -339,8 +339,13 @@ fn token_changes_under_load_and_is_stored_encrypted() -> anyhow::Result<()> {
         for number in ALL {
             machines.configure(number, &file(Setup::kv()))?;
         }
-        machines.start_restored(2, &[&machines.write_file(2, "backup", &backup)?])?;
         machines.start_all([1, 3])?;
+        let backup = machines.write_file(2, "backup", &backup)?;
+        eventually(
+            "the new members have dropped the killed leader's address",
+            DEADLINE,
+            || machines.start_restored(2, &[&backup]),
+        )?;
         machines.await_whole()?;
         eventually("the restored group takes the token", DEADLINE, || {
             ensure!(put(NEW)? == 200);

@@ -360,18 +360,31 @@ impl Rack<'_> {
         }
     }
 
-    /// Empties the data directories of all voters, and starts them with these restore options.
+    /// Empties the data directories of all voters, and restores the backup that these flags select on the last.
     fn rebuild(&mut self, flags: &str) -> anyhow::Result<()> {
         self.voters().try_for_each(|number| self.wipe(number))?;
         for number in self.voters() {
             self.install(number)?;
             self.machines.configure(number, &self.file(number, false))?;
-            self.restart(number, &Vec::from_iter(flags.split(' ')))?;
+            if self.voters().last() == Some(number) {
+                self.stage(number, &Vec::from_iter(flags.split(' ')))?;
+            }
+            self.restart(number, &[])?;
         }
         self.spoiled.extend(self.voters().chain(self.cache()));
         self.machines.await_whole()?;
         // The former images belong to a group that no longer exists.
         self.take_images()
+    }
+
+    /// Runs `restore --into`. That is refused while a killed machine still has the virtual IP, which its new member drops.
+    fn stage(&self, number: usize, flags: &[&str]) -> anyhow::Result<()> {
+        crate::eventually("the backup is restored", DEADLINE, || {
+            match self.machines.restore_into(number, flags)? {
+                (0, _) => Ok(()),
+                (_, said) => bail!("{said}"),
+            }
+        })
     }
 
     /// Follows the manual: the spare machine is its own seed, and knows only the group's secret.
@@ -404,7 +417,8 @@ impl Rack<'_> {
             spare,
             vec!["sh".into(), "-c".into(), hide.into(), agent()?.into()],
         );
-        self.restart(spare, &[&flags[0], &flags[1]])?;
+        self.stage(spare, &[&flags[0], &flags[1]])?;
+        self.restart(spare, &[])?;
         crate::eventually("the drill's member runs", DEADLINE, || {
             self.machines.status(spare)
         })
