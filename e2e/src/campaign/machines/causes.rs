@@ -417,7 +417,12 @@ impl Rack<'_> {
             spare,
             vec!["sh".into(), "-c".into(), hide.into(), agent()?.into()],
         );
-        self.stage(spare, &[&flags[0], &flags[1]])?;
+        match self.machines.restore_into(spare, &[&flags[0], &flags[1]])? {
+            (0, _) => {}
+            // The command ends the drill if the original holds the virtual IP.
+            (_, said) if said.contains("the original group may be alive") => return Ok(()),
+            (_, said) => bail!("{said}"),
+        }
         self.restart(spare, &[])?;
         crate::eventually("the drill's member runs", DEADLINE, || {
             self.machines.status(spare)
