@@ -43,8 +43,7 @@ impl Staged {
     pub(crate) fn find(data_dir: &Path) -> anyhow::Result<Option<Self>> {
         let folder = data_dir.join(FOLDER);
         if replication::has_trace_of_group(data_dir) {
-            // The member may have ended just after the bootstrap.
-            Source(data_dir.to_owned()).discard();
+            // A trace may be that of an interrupted bootstrap, so it does not prove that the folder can go.
             return Ok(None);
         }
         let staged = StateFile::<Option<Self>>::new(&folder, RECORD).read()?.flatten();
