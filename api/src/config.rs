@@ -3,6 +3,7 @@
 
 pub(crate) mod archive;
 mod declaration;
+mod document;
 pub mod group;
 mod kubernetes;
 mod lapses;
@@ -36,6 +37,7 @@ pub use archive::{
     SCHEDULE_VARIABLE,
 };
 pub use declaration::Declaration;
+pub use document::{CERTIFICATE, Document};
 pub use kubernetes::{KubernetesConfig, POD_USER, VARIABLES};
 pub use lapses::Lapse;
 

@@ -9,8 +9,10 @@
   vars:
     quorate_agent: quorate-agent
     quorate_directory: /srv/tftp
+    # All of the service's options. The playbook takes them over from the members' files, and resets any other.
     quorate_options:
       kind: tftp
+      http: {listen: "0.0.0.0:80"}
       sources:
         - {type: directory, name: srv, directory: "{{ quorate_directory }}", member: "{{ inventory_hostname }}"}
       names: "{{ quorate_rules }}"
@@ -49,7 +51,7 @@
 
         - name: Apply the source and the rules
           ansible.builtin.command:
-            argv: "{{ [quorate_agent, 'config', 'apply', '--yes', '-m', 'Ansible', options.path] + quorate_flags }}"
+            argv: "{{ [quorate_agent, 'config', 'apply', '--yes', '--take-over', '-m', 'Ansible', options.path] + quorate_flags }}"
           register: result
           failed_when: &failed result.rc not in [0, 3]
           changed_when: &changed result.rc in [0, 3] and (result.stdout | from_json).changed

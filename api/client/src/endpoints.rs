@@ -8,7 +8,8 @@ use operator_api::admin::boot::{
     DeviceEdited, EditsOnTerms, Marked, OnTerms, ProfileProgress, ProfileStored,
 };
 use operator_api::admin::config::{
-    ApplyConfig, ConfigApplied, ConfigEdited, ConfigRevision, ConfigShown, EditConfig, KeysStatus, Origins,
+    ApplyConfig, ConfigApplied, ConfigEdited, ConfigRevision, ConfigShown, EditConfig, FilesOutcome,
+    FilesRequest, KeysStatus, Origins,
 };
 use operator_api::admin::devices::{Devices, DevicesQuery};
 use operator_api::admin::hub::{
@@ -130,7 +131,7 @@ endpoints! {
         /// To any member: a version of the configuration, which holds secrets.
         CONFIG: Get "/v1/config", GROUP, response_bytes_max = CONFIG_RESPONSE_BYTES_MAX;
         fn config_version(query: &VersionQuery) -> ConfigShown;
-        /// To any member: the writers of each option.
+        /// To any member: the owner of each option.
         CONFIG_ORIGINS: Get "/v1/config/origins", GROUP;
         fn config_origins(query: &VersionQuery) -> Origins;
         /// To any member: the newest versions, oldest first.
@@ -140,10 +141,14 @@ endpoints! {
         APPLY_CONFIG: Post "/v1/config", GROUP, timeout = Timeout::Membership,
             request_bytes_max = CONFIG_REQUEST_BYTES_MAX, response_bytes_max = CONFIG_RESPONSE_BYTES_MAX;
         fn apply_config(request: &ApplyConfig) -> ConfigApplied;
-        /// Changes the options of one writer.
+        /// Changes options, unless another writer owns their document.
         EDIT_CONFIG: Post "/v1/config/edit", GROUP, timeout = Timeout::Membership,
             request_bytes_max = CONFIG_REQUEST_BYTES_MAX, response_bytes_max = CONFIG_RESPONSE_BYTES_MAX;
         fn edit_config(request: &EditConfig) -> ConfigEdited;
+        /// To any member: puts its own files into force, and says how that has ended.
+        APPLY_FILES: Post "/v1/config/files", GROUP, timeout = Timeout::Membership,
+            response_bytes_max = CONFIG_RESPONSE_BYTES_MAX;
+        fn apply_files(request: &FilesRequest) -> FilesOutcome;
         /// Keeps the change that is being tried. Returns the group's version.
         CONFIRM_CONFIG: Post "/v1/config/confirm", GROUP, timeout = Timeout::Membership;
         fn confirm_config() -> u64;

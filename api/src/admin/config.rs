@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::group::GroupConfig;
+use crate::config::CERTIFICATE;
+use crate::config::group::{GroupConfig, Options};
 
 /// The part of a member's status about the group's configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,9 +28,12 @@ pub struct ConfigShown {
     pub is_from_files: bool,
     /// The options, and the content of their files.
     pub config: GroupConfig,
+    /// The machine's settings in the responding member's file, as they are written there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<Options>,
 }
 
-/// `POST /v1/config`, to the leader: validates and commits a new version, which replaces the options of all writers.
+/// `POST /v1/config`, to the leader: validates and commits a new version, which replaces both documents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ApplyConfig {
@@ -42,6 +46,9 @@ pub struct ApplyConfig {
     /// A note for the history, at most [`ApplyConfig::COMMENT_BYTES_MAX`] bytes.
     #[serde(default)]
     pub comment: String,
+    /// See [`EditConfig::take_over`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub take_over: bool,
 }
 
 impl ApplyConfig {
@@ -61,14 +68,14 @@ pub struct ConfigApplied {
     pub changed: Vec<String>,
 }
 
-/// Who has set an option.
+/// Who asks for a change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum Writer {
     /// The members' configuration files.
     File,
-    /// The members' command lines.
+    /// The members' command lines, which only earlier releases tell from their files.
     Flags,
     /// `config apply`.
     #[default]
@@ -97,10 +104,11 @@ impl Writer {
     }
 }
 
-/// The response to `GET /v1/config/origins`: the writers of each option's value.
+/// The response to `GET /v1/config/origins`: the owner of each option, as [`Writer::File`], [`Writer::Apply`]
+/// or [`Writer::Operator`].
 pub type Origins = BTreeMap<String, BTreeSet<Writer>>;
 
-/// `POST /v1/config/edit`, to the leader: changes the options of one writer, and keeps all others.
+/// `POST /v1/config/edit`, to the leader: changes options, unless another writer owns their document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -109,12 +117,16 @@ pub struct EditConfig {
     pub config: GroupConfig,
     /// Further options to set. They get their defaults, unless `config` has them.
     pub named: BTreeSet<String>,
-    /// With [`Writer::Apply`], an omitted option that no other writer has set gets its default too.
+    /// With [`Writer::Apply`], each document of which an option is set is replaced whole.
     pub writer: Writer,
-    /// Whether the applied document is a member's whole file. It then speaks for [`Writer::File`] as well.
+    /// Whether the applied document is a member's whole file. It then replaces all documents that the commands own.
     pub is_member_file: bool,
-    /// The options whose writer is [`Writer::Flags`] instead.
-    pub flags: BTreeSet<String>,
+    /// Makes this writer the owner of the documents that it supplies.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub take_over: bool,
+    /// Ignored. Members and commands of the previous release send it during a rolling upgrade.
+    #[serde(skip_serializing)]
+    flags: BTreeSet<String>,
     /// Refuse the change unless this is the current version.
     pub if_version: Option<u64>,
     /// A note for the history, at most [`ApplyConfig::COMMENT_BYTES_MAX`] bytes.
@@ -142,11 +154,41 @@ pub struct ConfigEdited {
     pub changes: Vec<OptionChange>,
     /// What the change takes away or opens, such as `turns authentication off`.
     pub effects: Vec<String>,
-    /// The options that the request omits, and that stay because of other writers.
+    /// The options of a document that the request does not supply.
     pub kept: Origins,
+    /// After a dry run: why the leader would refuse this writer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
 }
 
-/// A change of one option. A file appears only as its size, because it may hold secrets.
+/// `POST /v1/config/files`, to any member: asks it to put its own files into force.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct FilesRequest {
+    /// Read them again first, as on SIGHUP.
+    pub reload: bool,
+    /// Take the documents that they state from the commands.
+    pub take_over: bool,
+    /// Release an edit that is held because it opens or removes something.
+    pub confirm: bool,
+}
+
+/// The response to [`FilesRequest`]. The files are in force if both lists are empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct FilesOutcome {
+    /// The version that the member runs afterwards.
+    pub version: u64,
+    /// The group's options that have changed meanwhile.
+    pub changes: Vec<OptionChange>,
+    /// What needs an administrator.
+    pub refused: Vec<String>,
+    /// What needs the other members' files, or a restart.
+    pub waiting: Vec<String>,
+}
+
+/// A change of one option. A file appears only as its size, because it may hold secrets, and a certificate with its expiry
+/// and keyprint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OptionChange {
     /// The option's name.
@@ -163,7 +205,15 @@ impl OptionChange {
     pub fn between(current: &GroupConfig, next: &GroupConfig) -> Vec<Self> {
         let change = |option: String| {
             let [from, to] = [current, next].map(|config| match config.files.get(&option) {
-                Some(file) => Some(format!("a file of {} bytes", file.len()).into()),
+                Some(file) => {
+                    let certificate = Some(file).filter(|_| option == CERTIFICATE[1]);
+                    let certificate = certificate.and_then(|file| base::pem::describe_certificate(file));
+                    Some(
+                        certificate
+                            .unwrap_or_else(|| format!("a file of {} bytes", file.len()))
+                            .into(),
+                    )
+                }
                 None => config.options.get(&option).cloned(),
             });
             Self { option, from, to }

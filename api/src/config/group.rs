@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{Declaration, LOCAL_ROOT, MemberConfig, ServiceKind, StoreAccess};
+use super::{CERTIFICATE, Declaration, LOCAL_ROOT, MemberConfig, ServiceKind, StoreAccess};
 
 /// Stands in for the path of a file whose content the group stores.
 pub const STORED: &str = "@stored";
@@ -21,8 +21,8 @@ pub const FILE_OPTIONS: [&str; 7] = [
     CLIENT_CRL,
     "service.tokensFile",
     "service.usersFile",
-    "service.tls.certFile",
-    "service.tls.keyFile",
+    CERTIFICATE[1],
+    CERTIFICATE[2],
 ];
 
 /// A boot server's map file, which need not be UTF-8.
@@ -345,12 +345,15 @@ fn set_local_root(options: &mut Options, root: Option<Value>) {
     }
 }
 
-const KIND: &str = "service.kind";
-const SOURCES: &str = "service.sources";
+/// Names the service. Every configuration has it.
+pub const KIND: &str = "service.kind";
+/// A boot server's file sources.
+pub const SOURCES: &str = "service.sources";
 const HTTP: &str = "service.http";
-const HTTP_LISTEN: &str = "service.http.listen";
+/// Where a boot server serves HTTP. The group stores only the port.
+pub const HTTP_LISTEN: &str = "service.http.listen";
 /// The objects whose fields are options of their own.
-pub const NESTED: [&str; 3] = ["service", HTTP, "service.tls"];
+pub const NESTED: [&str; 3] = ["service", HTTP, CERTIFICATE[0]];
 const ANYWHERE: &str = "0.0.0.0:1";
 
 #[cfg(test)]

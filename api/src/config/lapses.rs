@@ -150,6 +150,14 @@ impl Lapse {
         lapses
     }
 
+    /// The option that has the field, such as `service.names` for `service.names.0.users`.
+    #[must_use]
+    pub fn option(&self) -> &str {
+        let names = if self.field.starts_with("service.") { 2 } else { 1 };
+        let end = self.field.match_indices('.').nth(names - 1);
+        end.map_or(&self.field, |(end, _)| &self.field[..end])
+    }
+
     /// Whether `written`, a document as its author wrote it, gives the field a value, as in `registeredOnly: false`. Typed
     /// options cannot tell that from absence.
     #[must_use]

@@ -100,7 +100,7 @@ fn machine_with_only_a_hub_needs_no_flags_and_reports_a_repeated_key() -> anyhow
             machines.cli_says("status --check", 0, "")
         })?;
         for (line, code, part) in [
-            (apply.as_str(), 0, "version 3"),
+            (apply.as_str(), 0, "version 2 is unchanged"),
             ("config history --json", 0, r#""version":1"#),
             ("members ls", 0, "leader"),
             ("adc ban 192.0.2.1", 0, "banned"),

@@ -76,7 +76,7 @@ fn apply(machines: &Machines, setup: Setup) -> anyhow::Result<String> {
     let before = starts();
     let next = machines.write_file(1, "next.json", format!("{:#}", file(setup)))?;
     let started = now();
-    let said = machines.cli(&format!("config apply {next}"))?;
+    let said = machines.cli(&format!("config apply --take-over {next}"))?;
     eprintln!("in force on all members after {:?}: {said}", started.elapsed());
     ensure!(!said.contains("does not run") && before == starts(), "{said}");
     Ok(said)
@@ -87,8 +87,28 @@ fn command(machines: &Machines, line: &str, input: impl ToString) -> anyhow::Res
     machines.cli_outcome(&line.replace('@', &machines.write_file(1, "input", input.to_string())?))
 }
 
-fn apply_input(machines: &Machines, config: Value) -> anyhow::Result<(i32, String)> {
-    command(machines, "config apply @", config)
+/// Changes these options by a command with further `flags`, and keeps all others.
+fn change_with(machines: &Machines, flags: &str, options: Value) -> anyhow::Result<(i32, String)> {
+    let mut whole: Value = serde_json::from_str(&machines.cli("config show")?)?;
+    for (name, value) in options.as_object().context("no object")? {
+        match value.as_object().filter(|_| name == "service") {
+            Some(service) => service
+                .iter()
+                .for_each(|(name, value)| whole["service"][name] = value.clone()),
+            None => whole[name] = value.clone(),
+        }
+    }
+    command(
+        machines,
+        format!("config apply @ --take-over {flags}").trim_end(),
+        whole,
+    )
+}
+
+fn change(machines: &Machines, options: Value) -> anyhow::Result<()> {
+    let (code, said) = change_with(machines, "", options)?;
+    ensure!(code == 0, "{said}");
+    Ok(())
 }
 
 /// Gives these machines a tokens file with these names.
@@ -227,7 +247,8 @@ fn edited_file_is_a_notice_until_most_members_have_the_edit() -> anyhow::Result<
         let moved = json!({"addresses": ["10.0.0.101/24"], "timing": "edge"});
         machines.configure(1, &file(rule("new").fields(moved)))?;
         let restart = "restart 10.0.0.2 to put timing into force";
-        machines.cli_says(&format!("config apply {CONFIG_FILE}"), 0, restart)?;
+        machines.cli_says("config reload", 3, "make the same edit on most members")?;
+        machines.cli_says(&format!("config apply --take-over {CONFIG_FILE}"), 0, restart)?;
         eventually("the leader has only the new virtual IP", DEADLINE, || {
             ensure!(machines.holders("10.0.0.101")? == [machines.await_whole()?]);
             ensure!(machines.holders("10.0.0.100")?.is_empty());
@@ -341,11 +362,7 @@ fn token_changes_under_load_and_is_stored_encrypted() -> anyhow::Result<()> {
         }
         machines.start_all([1, 3])?;
         let backup = machines.write_file(2, "backup", &backup)?;
-        eventually(
-            "the new members have dropped the killed leader's address",
-            DEADLINE,
-            || machines.start_restored(2, &[&backup]),
-        )?;
+        machines.start_restored(2, &[&backup])?;
         machines.await_whole()?;
         eventually("the restored group takes the token", DEADLINE, || {
             ensure!(put(NEW)? == 200);

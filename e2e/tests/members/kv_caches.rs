@@ -297,9 +297,9 @@ fn offline_writes_at_a_cache_are_refused_once_the_store_is_far_beyond_its_quota(
         machines.write_file(
             1,
             "quota",
-            r#"{"service": {"kind": "kv", "storageBytesMax": "4Mi"}}"#,
+            r#"{"service": {"kind": "kv", "access": "open", "storageBytesMax": "4Mi"}}"#,
         )?;
-        machines.cli("config apply /var/lib/quorate/quota")?;
+        machines.cli("config apply --take-over /var/lib/quorate/quota")?;
         let value = machines.disk(CACHE).join("value");
         std::fs::write(&value, vec![b'x'; 1 << 20])?;
         let put = |number: u32, terms: &str| {

@@ -52,7 +52,13 @@ fn restore(machines: &mut Machines, secret: &str, words: &str) -> anyhow::Result
 
 fn apply(machines: &Machines, mut service: Value) -> anyhow::Result<String> {
     service["kind"] = json!(machines.service());
-    machines.cli_with_file("config apply", &json!({"timing": "edge", "service": service}))
+    if machines.service() == ServiceKind::Kv {
+        service["access"] = json!("open");
+    }
+    machines.cli_with_file(
+        "config apply --take-over",
+        &json!({"timing": "edge", "service": service}),
+    )
 }
 
 fn keys(machines: &Machines, number: usize) -> anyhow::Result<BTreeMap<String, String>> {

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::ensure;
 use e2e::clock::DEADLINE;
-use e2e::machines::{CONFIG_FILE, Machines};
+use e2e::machines::Machines;
 use e2e::{Setup, Site, eventually};
 use serde_json::{Value, json};
 
@@ -111,12 +111,12 @@ fn dropped_source_keeps_its_files_until_the_added_one_is_imported() -> anyhow::R
 }
 
 #[test]
-fn omitted_source_keeps_its_files_until_a_command_drops_it_and_can_return() -> anyhow::Result<()> {
+fn omitted_source_keeps_its_files_until_a_command_confirms_it_and_can_return() -> anyhow::Result<()> {
     with_source(|machines| {
         machines.await_cli("config history", 0, "the members' files")?;
         start(machines, &[], &[])?;
         await_files(machines, "a=1 b=1", "service.sources is missing or empty")?;
-        machines.cli(&format!("config apply {CONFIG_FILE}"))?;
+        machines.cli("config confirm")?;
         await_files(machines, "", "is healthy")?;
         start(machines, &["boot"], &[])?;
         await_files(machines, "a=1 b=1", "is healthy")

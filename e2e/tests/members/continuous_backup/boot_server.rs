@@ -32,7 +32,7 @@ fn restored_file_stays_under_its_former_rule_until_that_is_dropped() -> anyhow::
         machines.put(1, "public", b"public")?;
         machines.cli("files rm key")?;
         machines.configure(1, &file(&["^later"]))?;
-        machines.run(1, &["config", "apply", "--yes", CONFIG_FILE])?;
+        machines.run(1, &["config", "apply", "--yes", "--take-over", CONFIG_FILE])?;
         e2e::archive::await_archived_by(&e2e::Admin::new()?, || machines.status(1))?;
         let to = before(&archive, "deleted the file key")?;
         let moment = format!("{} --to {to}", archive.flags().join(" "));

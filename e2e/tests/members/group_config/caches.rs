@@ -32,7 +32,7 @@ fn cache_whose_connections_die_unnoticed_gets_new_rules() -> anyhow::Result<()> 
         start_cache(machines, Setup::tftp())?;
         machines.await_served(CACHE, "default", b"old")?;
         machines.block_open_connections(CACHE, machines.service().local_peer_port())?;
-        apply_input(machines, file(rule("new")))?;
+        apply(machines, rule("new"))?;
         machines.await_served(CACHE, "default", b"new")
     })
 }

@@ -20,7 +20,7 @@ fn members_that_cannot_decrypt_the_rules_serve_nothing_until_these_are_replaced(
     on_three(with_http(), |machines| {
         machines.put(1, "public", b"public")?;
         let names = json!([{"pattern": "^keys/", "refuse": true}]);
-        apply_input(machines, json!({"service": {"names": names}}))?;
+        change(machines, json!({"service": {"names": names}}))?;
         machines.kill_all(ALL);
         fs::write(machines.secret_file()?, "other".repeat(8))?;
         for number in ALL {
@@ -102,8 +102,13 @@ fn store_that_restarts_with_a_new_tokens_file_is_never_open() -> anyhow::Result<
 
         machines.await_whole()?;
         await_history(machines, "the files of")?;
-        machines.cli("config rollback")?;
-        await_status(machines, 4, "files have another service.tokensFile")
+        machines.cli_says(
+            "config rollback",
+            1,
+            "the members' files own the service's options",
+        )?;
+        machines.cli("config rollback --take-over")?;
+        await_status(machines, 0, "files have another service.tokensFile")
     })
 }
 

@@ -1,4 +1,4 @@
-//! An edit of the members' files applies whole, opens nothing by absence, and holds up no revocation.
+//! An edit of the members' files applies whole, opens nothing by absence, and is loud if the commands own its document.
 
 use super::*;
 
@@ -10,38 +10,54 @@ fn deploy(machines: &Machines, setup: &Setup) -> anyhow::Result<()> {
 }
 
 #[test]
-fn option_that_a_command_has_set_goes_when_the_files_drop_it() -> anyhow::Result<()> {
-    let uploads = |from: Value| {
-        with_http().options(json!({"uploads": [{"prefix": "a/", "overwrite": true, "from": from}]}))
-    };
-    on_three(uploads(json!([])), |machines| {
-        let await_upload = |is_taken: bool| {
-            eventually("an upload is decided", DEADLINE, || {
-                let (status, _) = curl("http://10.0.0.100/a/file").put("text").response()?;
-                ensure!(status < 500 && (status < 300) == is_taken, "{status}");
-                Ok(())
-            })
+fn reload_tells_its_result_and_takes_over_only_with_the_flag() -> anyhow::Result<()> {
+    on_three(rule("old"), |machines| {
+        let reload = |number, setup: Setup, flags: &str, code, part: &str| {
+            machines.configure(number, &file(setup))?;
+            let line = format!("config reload {CONFIG_FILE} {flags}");
+            machines
+                .at(number)
+                .cli_says(line.trim_end(), code, part)
+                .map(drop)
         };
-        await_upload(false)?;
-        machines.run(
-            1,
-            &[
-                "config",
-                "edit",
-                "--yaml",
-                "--editor",
-                "sed -i s,255.255.255.255/32,10.0.0.0/24,",
-            ],
+        await_status(machines, 0, "tftp is healthy")?;
+        reload(1, refusing("("), "", 1, "cannot be reloaded")?;
+        reload(1, refusing("^key"), "", 3, "make the same edit on most members")?;
+        reload(
+            2,
+            refusing("^key"),
+            "",
+            0,
+            "version 2 is committed, and changes service.names",
         )?;
-        await_upload(true)?;
-        await_status(machines, 0, "files have another service.uploads")?;
-        deploy(machines, &with_http())?;
-        await_upload(false)
+        reload(3, refusing("^key"), "--json", 0, r#""changed":false"#)?;
+        reload(1, rule("old"), "", 1, "config confirm")?;
+        reload(2, rule("old"), "--yes", 0, "version 3 is committed")?;
+        reload(3, rule("old"), "", 0, "version 3 is in force")?;
+
+        apply(machines, rule("commanded"))?;
+        let owned = "the commands own the service's options";
+        reload(1, rule("new"), "", 1, owned)?;
+        await_status(machines, 4, owned)?;
+        reload(1, rule("new"), "--take-over", 3, "most members")?;
+        machines.cli_says("config show", 0, "commanded")?;
+        reload(2, rule("new"), "--take-over", 0, "version 6 is committed")?;
+        reload(3, rule("new"), "", 0, "version 6 is in force")?;
+        await_status(machines, 0, "tftp is healthy")?;
+
+        machines.edit(1, |file| {
+            file["seeds"] = json!(["10.0.0.1", "10.0.0.2", "10.0.0.4"])
+        })?;
+        machines.cli_says("config reload", 0, "version 6 is in force")?;
+        machines.edit(1, |file| file["checkCommand"] = json!("true"))?;
+        machines
+            .cli_says("config reload", 3, "restart this member")
+            .map(drop)
     })
 }
 
 #[test]
-fn hub_opens_by_an_explicit_value_or_a_command_and_not_by_absence() -> anyhow::Result<()> {
+fn hub_opens_by_an_explicit_value_or_a_confirmation_and_not_by_absence() -> anyhow::Result<()> {
     let hub = |options| Setup::adc().options(options);
     on_three(
         hub(json!({"registeredOnly": true, "chatClassMin": "operator"})),
@@ -66,14 +82,13 @@ fn hub_opens_by_an_explicit_value_or_a_command_and_not_by_absence() -> anyhow::R
                     .contains("registeredOnly")
             );
 
-            machines.run(1, &["config", "edit", "--editor", "sed -i s/[Oo]perator/owner/"])?;
             deploy(machines, &Setup::adc())?;
             await_status(
                 machines,
                 4,
                 "10.0.0.1, 10.0.0.2, 10.0.0.3 need help: this machine's edit",
             )?;
-            machines.cli_says(&format!("config apply {CONFIG_FILE}"), 0, "lets guests chat")?;
+            machines.cli_says("config confirm", 0, "changes service.chatClassMin")?;
             await_status(machines, 0, "adc is healthy")
         },
     )
@@ -113,82 +128,61 @@ fn server_and_witness_revoke_a_token_beside_a_refused_edit() -> anyhow::Result<(
     })
 }
 
-/// Runs a test on a store whose members' tokens files have `ops`.
-fn with_tokens(test: impl FnOnce(&mut Machines) -> anyhow::Result<()>) -> anyhow::Result<()> {
+#[test]
+fn revocation_in_a_file_that_the_commands_own_degrades_the_group() -> anyhow::Result<()> {
     on_three(Setup::kv(), |machines| {
-        write_tokens(machines, &ALL, &["ops"])?;
+        write_tokens(machines, &ALL, &["ops", "old"])?;
         deploy(
             machines,
             &Setup::kv().options(json!({"tokensFile": "/var/lib/quorate/tokens"})),
         )?;
-        await_token("old", 401)?;
-        test(machines)
-    })
-}
-
-#[test]
-fn token_that_is_in_no_members_file_any_more_is_revoked() -> anyhow::Result<()> {
-    with_tokens(|machines| {
-        write_tokens(machines, &[1], &["ops", "old"])?;
-        machines.cli(&format!("config apply {CONFIG_FILE}"))?;
-        await_token("old", 200)?;
-        // The first machine has then compared its file with the applied version.
+        await_history(machines, "service.tokensFile")?;
+        change(machines, json!({"service": {"connectionsMax": 500}}))?;
         await_status(
             machines,
             0,
-            "10.0.0.2, 10.0.0.3: this machine's files have another service.tokensFile",
+            "10.0.0.1, 10.0.0.2, 10.0.0.3: this machine's files have another",
         )?;
         write_tokens(machines, &[1], &["ops"])?;
-        await_token("old", 401)
-    })
-}
-
-#[test]
-fn edit_of_a_tried_option_is_committed_and_outlasts_the_rollback() -> anyhow::Result<()> {
-    on_three(rule("old"), |machines| {
-        await_status(machines, 0, "tftp is healthy")?;
-        let try_for = |time: &str, service: Value| {
-            let (code, said) = command(
-                machines,
-                &format!("config apply @ --try {time}"),
-                json!({"service": service}),
-            )?;
-            ensure!(code == 0, "{said}");
-            Ok(())
-        };
-        try_for("1h", names("tried"))?;
-        let (code, said) = apply_input(machines, json!({"service": names("tried")}))?;
-        ensure!(code == 1 && said.contains("config confirm"), "{said}");
-        deploy(machines, &rule("first"))?;
-        machines.await_cli("config show", 0, "first")?;
-        machines.cli("config confirm")?;
-
-        try_for("8s", names("tried"))?;
-        deploy(machines, &rule("second"))?;
-        await_history(machines, "not confirmed in time")?;
-        machines.await_cli("config show", 0, "second").map(drop)
-    })
-}
-
-#[test]
-fn rollback_of_a_tried_revocation_leaves_it_alone_once_the_files_have_it() -> anyhow::Result<()> {
-    with_tokens(|machines| {
-        write_tokens(machines, &ALL, &["ops", "old"])?;
+        await_status(
+            machines,
+            4,
+            "edit of service.tokensFile is not in force: the commands own",
+        )?;
         await_token("old", 200)?;
-        let tokens = json!({"tokens": [{"name": "ops", "token": "ops".repeat(8), "access": "read"}]});
-        let tried = machines.write_file(1, "tried", tokens.to_string())?;
-        let options = json!({"service": {"kind": "kv", "tokensFile": tried}});
-        let (code, said) = command(machines, "config apply @ --try 10s", options)?;
-        ensure!(code == 0, "{said}");
-        write_tokens(machines, &ALL, &["ops"])?;
-        await_history(machines, "not confirmed in time")?;
-        let history = machines.cli("config history")?;
-        let rollback = history.lines().find(|line| line.contains("not confirmed"));
-        ensure!(
-            rollback.is_some_and(|line| !line.contains("tokensFile")),
-            "{history}"
-        );
-        await_token("old", 401)
+        machines.cli(&format!("config apply {CONFIG_FILE}"))?;
+        await_token("old", 401)?;
+        await_status(machines, 0, "kv is healthy")
+    })
+}
+
+#[test]
+fn renewed_certificate_outlasts_an_apply_and_a_rollback() -> anyhow::Result<()> {
+    let tls = json!({"certFile": "/var/lib/quorate/pem", "keyFile": "/var/lib/quorate/pem"});
+    let hub = |motd: &str| Setup::adc().options(json!({"tls": tls, "motd": motd}));
+    hub("old").virtual_ip().on_idle_machines(|machines| {
+        let issue = |year, numbers: &[usize]| {
+            let (mut params, key) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate()?);
+            params.not_before = rcgen::date_time_ymd(year, 1, 1);
+            let certificate = params.self_signed(&key)?;
+            for number in numbers {
+                machines.write_file(*number, "pem", certificate.pem() + &key.serialize_pem())?;
+            }
+            anyhow::Ok(e2e::adc::tls::key_print(certificate.der()))
+        };
+        issue(2020, &ALL)?;
+        let renewed = issue(2021, &[2])?;
+        machines.start_all(ALL)?;
+        machines.await_cli("status", 0, &renewed)?;
+        for line in [
+            format!("config apply {CONFIG_FILE} --take-over"),
+            "config rollback 1".to_owned(),
+        ] {
+            machines.configure(1, &file(hub("new")))?;
+            machines.cli_says(&line, 0, "and changes service.motd\n")?;
+            machines.cli_says("status", 0, &renewed)?;
+        }
+        Ok(())
     })
 }
 

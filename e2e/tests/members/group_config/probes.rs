@@ -29,7 +29,7 @@ fn blocked_proxy_dhcp_port_degrades_the_group() -> anyhow::Result<()> {
     on_three(rule("old"), |machines| {
         block_all(machines, "udp dport 4011")?;
         await_status(machines, 0, "tftp is healthy")?;
-        apply_input(machines, json!({"service": {"proxyDhcp": {}}}))?;
+        change(machines, json!({"service": {"proxyDhcp": {}}}))?;
         machines.cli("config confirm")?;
         await_status(machines, 4, "its ProxyDHCP port at 10.0.0.100:4011 fails")?;
         await_status(machines, 4, "cannot reach the leader's client port")?;

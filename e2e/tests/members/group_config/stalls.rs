@@ -6,7 +6,7 @@ use super::*;
 fn leader_with_a_stalled_disk_hands_over_and_downloads_outlast_a_stalled_quorum() -> anyhow::Result<()> {
     on_three(Setup::tftp(), |machines| {
         // An election among stalled disks would never end, so a busy machine must cause none.
-        apply_input(machines, json!({"timing": "edge"}))?;
+        change(machines, json!({"timing": "edge"}))?;
         machines.start_all(ALL)?;
         machines.await_whole()?;
         machines.put(1, "menu", b"menu")?;

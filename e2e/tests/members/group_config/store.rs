@@ -103,7 +103,7 @@ fn read_that_waits_at_a_lagging_member_is_judged_by_the_new_tokens() -> anyhow::
         reader.set_read_timeout(Some(DEADLINE))?;
         reader.write_all(b"GET /v1/kv/key?timeoutMs=60000 HTTP/1.1\r\nHost: store\r\n\r\n")?;
         let tokens = machines.write_file(1, "tokens", r#"{"tokens": []}"#)?;
-        apply_input(machines, json!({"service": {"tokensFile": tokens}}))?;
+        change(machines, json!({"service": {"tokensFile": tokens}}))?;
         machines.unblock(3)?;
         let status = BufReader::new(reader).lines().next().context("no response")??;
         ensure!(status.contains("401"), "{status}");
@@ -129,7 +129,7 @@ fn expiry_revokes_lasting_tokens_and_ends_new_ones() -> anyhow::Result<()> {
                 Ok(())
             })
         };
-        let limit = |seconds: u32| apply_input(machines, json!({"service": {"userTokenSeconds": seconds}}));
+        let limit = |seconds: u32| change(machines, json!({"service": {"userTokenSeconds": seconds}}));
         let lasting = log_in("root")?;
         await_response(&lasting, "}200")?;
         limit(3600)?;
@@ -225,7 +225,7 @@ fn member_that_has_missed_a_new_token_drops_none_of_its_offline_writes() -> anyh
             let token = |name: &&str| json!({"name": name, "token": name.repeat(8), "access": "write"});
             let tokens = json!({"tokens": Vec::from_iter(names.iter().map(token))});
             let tokens = machines.write_file(1, "tokens", tokens.to_string())?;
-            apply_input(machines, json!({"service": {"tokensFile": tokens}}))
+            change(machines, json!({"service": {"tokensFile": tokens}}))
         };
         let at = |number: usize, path: &str| {
             curl(format!("http://10.0.0.{number}:2391/v1/{path}")).token(&"new".repeat(8))

@@ -25,6 +25,21 @@ pub fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static
     Ok(all)
 }
 
+/// A certificate's fingerprint as `SHA256/...`, the form that a hub's clients use in `?kp=` (ADC-EXT, KEYP).
+#[must_use]
+pub fn keyprint(certificate: &[u8]) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, certificate);
+    format!("SHA256/{}", data_encoding::BASE32_NOPAD.encode(digest.as_ref()))
+}
+
+/// The keyprint and the expiry of the first certificate in a PEM file; `None` if there is no valid one.
+#[must_use]
+pub fn describe_certificate(pem: &str) -> Option<String> {
+    let first = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+    let expiry = jiff::Timestamp::from_second(x509::validity(&first)?.end).ok()?;
+    Some(format!("{}, valid until {expiry}", keyprint(&first)))
+}
+
 /// Parses all revocation lists in a PEM file, which may have none.
 ///
 /// # Errors

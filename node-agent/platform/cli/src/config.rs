@@ -2,6 +2,7 @@
 
 mod change;
 mod editor;
+mod files;
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -13,8 +14,9 @@ use anyhow::Context;
 use base::printable;
 use futures::future::join_all;
 use member::config::{ServiceCheck, document};
-use operator_api::admin::config::{ApplyConfig, ConfigShown, EditConfig, Writer};
-use operator_api::config::group::FILE_OPTIONS;
+use operator_api::admin::config::{ApplyConfig, ConfigShown, EditConfig, FilesRequest, Writer};
+use operator_api::config::Document;
+use operator_api::config::group::{FILE_OPTIONS, Options};
 
 use crate::change::Changes;
 use crate::target::Target;
@@ -25,7 +27,7 @@ use crate::{listing, output};
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// Print a listing as JSON. For `apply`: print `changed` and `changes`.
+    /// Print a listing as JSON. For `apply`, `reload` and `rollback`: print `changed` and `changes`.
     #[arg(long, global = true)]
     json: bool,
     /// For `show` and `edit`: use YAML instead of JSON.
@@ -39,7 +41,7 @@ pub struct Args {
 enum Command {
     /// Print the group's configuration, in a form that `apply` accepts. Stored files appear as `@stored`.
     ///
-    /// Each value's origin goes to standard error.
+    /// Each document's owner goes to standard error.
     Show {
         /// An earlier version, instead of the one in force.
         #[arg(long, value_name = "VERSION")]
@@ -55,8 +57,8 @@ enum Command {
     },
     /// Validate a file, and make its options those of all members and edge caches.
     ///
-    /// An option that the file omits returns to its default only if no other writer has set it; `null` resets any option.
-    /// Machine settings in the file, such as seeds, are ignored.
+    /// The file replaces the service's options, the group's, or both, as a whole: an omitted option gets its default. If the
+    /// members' files own them, it needs --take-over.
     Apply {
         /// A member's configuration file, or the output of `show`.
         file: PathBuf,
@@ -74,7 +76,21 @@ enum Command {
         #[command(flatten)]
         terms: change::Terms,
     },
-    /// Keep the change that `--try` would roll back.
+    /// Make this machine's member read its file again, and wait for the result.
+    ///
+    /// Exit status: 0 if the file is in force, 3 if that needs the other members' files or a restart, and 1 if it is invalid,
+    /// held or ignored.
+    Reload {
+        /// The file with which that member runs, if this machine has several.
+        file: Option<PathBuf>,
+        /// Make the members' files the owner of the options that they state. Most members must have the same ones.
+        #[arg(long)]
+        take_over: bool,
+        /// Confirm an edit that opens or removes something, which would be held otherwise.
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Keep the change that `--try` would roll back, or release a held edit of the members' files.
     Confirm,
     /// Print, as JSON, the rules that protected a boot server's restored files. The group enforces them besides its own.
     FormerRules {
@@ -91,6 +107,12 @@ enum Command {
         /// Do not ask before a change that removes or opens something.
         #[arg(long, short)]
         yes: bool,
+        /// Make the commands the owner of the options that this changes, instead of the members' files.
+        #[arg(long)]
+        take_over: bool,
+        /// Print each option that would change, and change nothing. Exit status: 0 if there is none, and otherwise 3.
+        #[arg(long)]
+        check: bool,
     },
     /// Validate a configuration file and the files that it names, without a group.
     Check {
@@ -100,7 +122,7 @@ enum Command {
 }
 
 /// Prints the warnings about a valid file, and returns the verdict.
-fn report_valid(file: &Path, document: &document::Document) -> anyhow::Result<String> {
+fn report_valid(file: &Path, document: &document::ValidFile) -> anyhow::Result<String> {
     warn(&document.warnings)?;
     if let Some(option) = document.config.options.get("continuousBackup")
         && let Some(Err(why)) = option["archive"]["place"].as_str().map(backup::expect_directory)
@@ -125,6 +147,7 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
             let is_stale = warn_without_leader(&group).await?;
             let preview = change::preview(newest(&group, None).await?.1, edit).await?;
             change::explain(&preview)?;
+            warn(preview.refusal.as_slice())?;
             if !preview.changes.is_empty() {
                 code = ExitCode::from(crate::change::EXIT_DIFFERS);
             }
@@ -145,16 +168,26 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
         Command::Edit { editor, terms } => {
             editor::edit(&args.group().await?, (editor, args.yaml), terms, check).await?
         }
-        Command::Confirm => {
-            let group = args.group().await?;
-            let version = group
-                .ask(|client, _| async move { client.confirm_config().await })
-                .await?;
-            format!("version {version} stays in force\n")
+        Command::Reload { file, take_over, yes } => {
+            let asked = FilesRequest {
+                reload: true,
+                take_over: *take_over,
+                confirm: *yes,
+            };
+            return files::reload(&args.target, file.as_deref(), asked, args.json).await;
         }
+        Command::Confirm => files::confirm(&args.group().await?).await?,
         Command::FormerRules { drop } => former_rules(&args.group().await?, *drop).await?,
         Command::History => history(&args.group().await?, args.json).await?,
-        Command::Rollback { version, yes } => change::rollback(&args.group().await?, *version, *yes).await?,
+        &Command::Rollback {
+            version,
+            yes,
+            take_over,
+            check,
+        } => {
+            let changes = Changes::new(check, args.json);
+            return change::rollback(&args.group().await?, version, (yes, take_over), &changes).await;
+        }
     };
     output::stdout().write_all(&base::bytes::unescape(&text))?;
     Ok(code)
@@ -185,6 +218,7 @@ impl Args {
             document::read(file, service, check)?,
         );
         warn(&document.warnings)?;
+        expect_machine_settings(&group, &document.machine).await?;
         let (mut edit, name) = (
             EditConfig::default(),
             file.file_name().unwrap_or_default().to_string_lossy(),
@@ -194,6 +228,30 @@ impl Args {
         edit.comment = name.chars().take(ApplyConfig::COMMENT_BYTES_MAX / 4).collect();
         Ok((group, edit))
     }
+}
+
+/// Fails if a file has a machine's setting that no member runs with, because applying the file would not change it.
+async fn expect_machine_settings(group: &Leader, stated: &Options) -> anyhow::Result<()> {
+    if stated.is_empty() {
+        return Ok(());
+    }
+    let members = listing::all_members(group).await.into_iter();
+    let settings =
+        members.map(async |(client, status)| status.and(Some(&client))?.config(None).await.ok()?.machine);
+    // A member that does not say may have any of them.
+    let Some(running) = Option::<Vec<_>>::from_iter(join_all(settings).await) else {
+        return Ok(());
+    };
+    let is_changed = |(name, value): &(&String, &serde_json::Value)| {
+        running.iter().all(|member| member.get(*name) != Some(*value))
+    };
+    stated.iter().find(is_changed).map_or(Ok(()), |(name, _)| {
+        anyhow::bail!(
+            "{} is a setting of each machine, which no command changes: put it into the members' files and restart them, or \
+             remove it from this file",
+            printable(name)
+        )
+    })
 }
 
 fn warn(warnings: &[String]) -> std::io::Result<()> {
@@ -271,13 +329,15 @@ async fn show(
     writeln!(output::stderr(), "version {}{source}", shown.version)?;
     let version = Some(shown.version);
     let origins = member.config_origins(&VersionQuery { version }).await?;
-    for (option, writers) in origins {
-        writeln!(
-            output::stderr(),
-            "  {}: from {}",
-            printable(&option),
-            Writer::list(&writers)
-        )?;
+    for document in Document::ALL {
+        let owner = origins.iter().find(|(option, _)| document.has(option));
+        let owner = match owner.and_then(|(_, writers)| writers.first()) {
+            None => continue,
+            Some(Writer::File | Writer::Flags) => "the members' files",
+            Some(Writer::Operator) => "the operator",
+            Some(_) => "the commands",
+        };
+        writeln!(output::stderr(), "{document} belong to {owner}")?;
     }
     member::config::syntax::render(&shown.config.document(), is_yaml)
 }

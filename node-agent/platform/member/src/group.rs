@@ -30,6 +30,9 @@ pub struct GroupDescription {
     pub members: Vec<MemberAddress>,
     /// The file with the admin token. A relative path starts at the group's directory.
     pub token_file: PathBuf,
+    /// The name of the member whose data directory this is; `None` for a local group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own: Option<String>,
     /// The user ID of the owner of `group.json`; `None` if this description was not read from a file.
     #[serde(skip)]
     pub writer: Option<u32>,
@@ -382,6 +385,7 @@ mod tests {
                 client_address: "127.0.0.1:6969".to_owned(),
             }],
             token_file: PathBuf::from("token"),
+            own: None,
             writer: None,
         }
     }

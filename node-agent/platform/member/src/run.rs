@@ -43,6 +43,7 @@ use crate::service::{self, Replaced, Started, agent};
 use crate::staging::{self, Staged};
 use crate::telemetry::Metrics;
 use background::{BackgroundTasks, Parts, Start};
+use reload::Reloader;
 use restart::restart;
 
 /// Arguments of `quorate-agent run`.
@@ -103,7 +104,6 @@ impl Args {
         Ok(Setup {
             own: own.clone(),
             written: Arc::new(self.written(own, machine)?),
-            flags: self.machine.group_options(),
             keys: Keys::open(files, part == Part::Witness)?,
             part,
             check: service::check,
@@ -200,7 +200,7 @@ impl Member {
             .await
             .with_context(|| format!("starting the {kind} service"))?;
         let (archived, origin) = args.restore.prepare(&setup, &started.node, staged)?;
-        let reloads = reload::follow(hangups, args, machine.as_ref(), &started);
+        let reloader = Reloader::new(args, machine.as_ref(), &started);
         let mut background = BackgroundTasks::start(Start {
             setup: &setup,
             machine,
@@ -212,13 +212,14 @@ impl Member {
             registry: metrics.registry(),
         })
         .await?;
-        background.spawn(reloads);
+        background.spawn(reloader.clone().follow(hangups));
         background.spawn(systemd::report_readiness(
             started.node.clone(),
             started.lacks.clone(),
         ));
         let (phase, phases) = watch::channel(Phase::Running);
-        let admin = admin_of(&started, setup, &background, (metrics, archived, phases));
+        let mut admin = admin_of(&started, setup, &background, (metrics, archived, phases));
+        reloader.register(&mut admin.handlers, background.monitor());
         tracing::info!(member = config.name, service = %kind, admin = %address(&listener), "the member runs");
         Ok(Self {
             node: started.node,

@@ -214,6 +214,19 @@ impl Node {
         })
     }
 
+    /// Replaces the seeds of [`Self::find_group`]. Returns false, and changes nothing, unless this member has found its
+    /// group: a bootstrap needs one list from its start to its end.
+    pub fn replace_seeds(&self, seeds: Seeds) -> bool {
+        let discovery = self
+            .member
+            .bootstrap
+            .get()
+            .filter(|_| self.member.running().is_some());
+        discovery
+            .map(|discovery| *discovery.seeds.lock() = seeds)
+            .is_some()
+    }
+
     /// Makes this process an edge cache of the group at these seeds, and returns the link to that group. The cache does
     /// not join it, but runs as a one-member group of its own. Call this at every start, instead of
     /// [`Node::find_group`].

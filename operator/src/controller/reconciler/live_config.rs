@@ -110,6 +110,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         let request = ApplyConfig {
             config: Some(config),
             if_version: None,
+            take_over: false,
             comment: format!("generation {}", self.group.generation.unwrap_or_default()),
         };
         let applied = self
@@ -167,7 +168,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             if lapse.field == TOKENS_OPTION && has_default_tokens && stored["spec"]["access"] == "Open" {
                 continue;
             }
-            let option = Vec::from_iter(lapse.field.split('.').take(2)).join(".");
+            let option = lapse.option().to_owned();
             if let Some(why) = Lost::from(lapse).why_held(&stored) {
                 config.copy(&option, &current);
                 held = Some(why);

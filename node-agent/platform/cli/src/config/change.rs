@@ -12,8 +12,9 @@ use futures::future::join_all;
 use member::config::effects;
 use operator_api::admin::Difference;
 use operator_api::admin::config::{
-    ApplyConfig, ConfigApplied, ConfigEdited, ConfigShown, EditConfig, OptionChange, Writer,
+    ApplyConfig, ConfigApplied, ConfigEdited, ConfigShown, EditConfig, OptionChange,
 };
+use operator_api::config::CERTIFICATE;
 use operator_api::config::group::{FILE_OPTIONS, GroupConfig};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -37,6 +38,9 @@ pub(super) struct Terms {
     /// Do not ask before a change that removes or opens something.
     #[arg(long, short)]
     yes: bool,
+    /// Make the commands the owner of the options that this supplies, instead of the members' files.
+    #[arg(long)]
+    pub(super) take_over: bool,
     /// Roll the change back after this time, such as 60s, unless `config confirm` has run.
     #[arg(long = "try", value_name = "DURATION", value_parser = base::parse::duration)]
     try_for: Option<Duration>,
@@ -58,6 +62,10 @@ fn replacement(current: &ConfigShown, wanted: &GroupConfig) -> ConfigEdited {
     {
         wanted.files.entry(option.clone()).or_insert_with(|| text.clone());
     }
+    // A certificate is in no document, so no rollback changes it.
+    CERTIFICATE
+        .iter()
+        .for_each(|option| wanted.copy(option, &current.config));
     (preview.version, preview.changes) = (current.version, OptionChange::between(&current.config, &wanted));
     preview.effects = effects(&current.config, &wanted, &|_| None);
     preview
@@ -80,10 +88,9 @@ pub(super) fn lines(change: &OptionChange) -> String {
 pub(super) fn explain(preview: &ConfigEdited) -> std::io::Result<()> {
     if !preview.kept.is_empty() {
         let kept = Vec::from_iter(preview.kept.keys().map(|option| printable(option))).join(", ");
-        let writers = Writer::list(&preview.kept.values().flatten().copied().collect());
         writeln!(
             output::stderr(),
-            "note: this keeps {kept}, from {writers}: set an option to null to reset it"
+            "note: this keeps {kept}, because the file has no option of that document"
         )?;
     }
     warn(&Vec::from_iter(
@@ -94,8 +101,24 @@ pub(super) fn explain(preview: &ConfigEdited) -> std::io::Result<()> {
     ))
 }
 
+fn expect_admitted(preview: &ConfigEdited) -> anyhow::Result<()> {
+    preview
+        .refusal
+        .as_ref()
+        .map_or(Ok(()), |why| Err(anyhow::anyhow!(printable(why))))
+}
+
+/// The changes of options, as `--check` and `--json` print them.
+pub(super) fn differences(changes: &[OptionChange]) -> impl Iterator<Item = Difference> {
+    changes.iter().map(|OptionChange { option, from, to }| {
+        let [from, to] = [from, to].map(|value| value.as_ref().map(Value::to_string));
+        Difference::new("configuration", option, from, to)
+    })
+}
+
 /// Explains a change. Returns whether a person has confirmed it, and fails if the person declines.
 fn confirm(preview: &ConfigEdited, yes: bool) -> anyhow::Result<bool> {
+    expect_admitted(preview)?;
     explain(preview)?;
     let asks = !yes && !preview.effects.is_empty() && output::is_interactive();
     if asks {
@@ -107,24 +130,18 @@ fn confirm(preview: &ConfigEdited, yes: bool) -> anyhow::Result<bool> {
 /// Like [`apply`], with the output that `changes` asks for.
 pub(super) async fn apply_file(
     group: &Leader,
-    edit: EditConfig,
+    mut edit: EditConfig,
     terms: &Terms,
     changes: &Changes,
 ) -> anyhow::Result<ExitCode> {
+    edit.take_over = terms.take_over;
     if changes.are_wanted() {
         let preview = group.read(|client| preview(client, edit.clone())).await?;
         if changes.check {
+            expect_admitted(&preview)?;
             explain(&preview)?;
         }
-        changes.note(
-            preview
-                .changes
-                .into_iter()
-                .map(|OptionChange { option, from, to, .. }| {
-                    let [from, to] = [from, to].map(|value| value.as_ref().map(Value::to_string));
-                    Difference::new("configuration", &option, from, to)
-                }),
-        );
+        changes.note(differences(&preview.changes));
     }
     if !changes.check {
         changes.say(apply(group, edit, terms).await?.trim_end())?;
@@ -163,7 +180,12 @@ pub(super) async fn apply(group: &Leader, mut edit: EditConfig, terms: &Terms) -
     Ok(text)
 }
 
-pub(super) async fn rollback(group: &Leader, version: Option<u64>, yes: bool) -> anyhow::Result<String> {
+pub(super) async fn rollback(
+    group: &Leader,
+    version: Option<u64>,
+    (yes, take_over): (bool, bool),
+    changes: &Changes,
+) -> anyhow::Result<ExitCode> {
     let history = group
         .read(|client| async move { client.config_history().await })
         .await?;
@@ -187,17 +209,23 @@ pub(super) async fn rollback(group: &Leader, version: Option<u64>, yes: bool) ->
                 ));
             }
         }
-        confirm(&preview, yes)?;
+        confirm(&preview, yes || changes.check)?;
+        changes.note(differences(&preview.changes));
+    }
+    if changes.check {
+        return changes.finish();
     }
     let request = &ApplyConfig {
         config: (!wanted.is_from_files).then_some(wanted.config),
         if_version: Some(current),
         comment: format!("rollback to version {version}"),
+        take_over,
     };
     let applied = group
         .ask(|client, _| async move { client.apply_config(request).await })
         .await?;
-    Ok(rolled_out(group, applied).await)
+    changes.say(rolled_out(group, applied).await.trim_end())?;
+    changes.finish()
 }
 
 /// Waits for the members, and describes the outcome.
@@ -211,7 +239,7 @@ async fn rolled_out(
 ) -> String {
     let mut text = match (is_new, changed.is_empty()) {
         (false, _) => format!("version {version} is unchanged\n"),
-        (true, true) => format!("version {version} is committed, with the options that the leader had\n"),
+        (true, true) => format!("version {version} is committed, and changes no option\n"),
         (true, false) => format!(
             "version {version} is committed, and changes {}\n",
             changed.join(", ")

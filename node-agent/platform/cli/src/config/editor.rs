@@ -7,6 +7,7 @@ use admin_client::leader::Leader;
 use anyhow::{Context as _, ensure};
 use member::config::{ServiceCheck, document};
 use operator_api::admin::config::{EditConfig, Writer};
+use operator_api::config::group::KIND;
 
 use super::change::{Terms, apply};
 use super::{newest, warn};
@@ -47,6 +48,11 @@ pub(super) async fn edit(
         edit.named
             .iter()
             .for_each(|option| edit.config.copy(option, &document.config));
+        // An unchanged file takes the service's options over.
+        if edit.named.is_empty() {
+            edit.named.insert(KIND.to_owned());
+        }
+        edit.take_over = terms.take_over;
         (edit.writer, edit.if_version, edit.comment) =
             (Writer::Edit, Some(shown.version), "config edit".to_owned());
         apply(group, edit, terms).await

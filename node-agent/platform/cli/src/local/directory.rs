@@ -86,6 +86,7 @@ impl Directory {
         GroupDescription {
             members: described.values().flatten().cloned().collect(),
             token_file: PathBuf::from("token"),
+            own: None,
             writer: None,
         }
         .write(&self.path)

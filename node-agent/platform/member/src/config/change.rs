@@ -5,17 +5,17 @@ use base::blocking;
 use operator_api::admin::config::{
     ApplyConfig, ConfigApplied, ConfigEdited, EditConfig, OptionChange, Writer,
 };
-use operator_api::config::group::{CLIENT_CA, GroupConfig, STORED, Scope};
+use operator_api::config::group::{CLIENT_CA, GroupConfig, KIND, SOURCES, STORED, Scope};
 use operator_api::config::read_rules::ReadRules;
-use operator_api::config::{Declaration, Deployment};
+use operator_api::config::{CERTIFICATE, Declaration, Deployment, Document};
 use replication::ConfigError;
 
-use crate::config::client_cas;
-use crate::config::effective::{Effective, Part};
+use crate::config::effective::{Effective, Part, read_own_files};
 use crate::config::effects::effects;
 use crate::config::live::LiveConfig;
+use crate::config::owners::{Owners, Request};
 use crate::config::version::{Rollback, Version};
-use crate::config::writers::{self, SOURCES, Writers};
+use crate::config::{certificate, client_cas};
 
 const UNREADABLE: &str = "the stored configuration cannot be decrypted";
 
@@ -37,64 +37,124 @@ pub enum ChangeError {
 }
 
 impl LiveConfig {
-    /// Replaces the options of all writers. Only the leader can call this.
+    /// Replaces both documents, for the operator or a rollback. Only the leader can call this.
     pub async fn change(&self, request: ApplyConfig) -> Result<ConfigApplied, ChangeError> {
         let is_managed = request.config.as_ref().is_some_and(|config| config.is_managed);
         self.check_manager(is_managed)?;
         let prepare = move |live: &Self, next: &mut Version| {
-            let (current, mut writers) = live.or_own_files(next).unwrap_or_default();
-            let Some(config) = request.config else {
-                let (config, writers) = live.or_own_files(&Version::default())?;
-                live.check_addresses(&config, &current)?;
-                (next.config, next.writers, next.rollback) = (Some(config), writers, Rollback::No);
-                return Ok(());
+            let (current, before) = live.or_own_files(next).unwrap_or_default();
+            let (config, owners) = match request.config {
+                Some(config) if is_managed => (live.validated(config, &current, false)?, Owners::default()),
+                config => live.replacement(config, request.take_over, (&current, &before))?,
             };
-            let config = live.validated(config, &current, false)?;
             live.check_addresses(&config, &current)?;
             if next.config.as_ref() != Some(&config) {
-                writers.replace(config.changes(&current));
-                next.writers = if is_managed {
-                    Writers::default()
-                } else {
-                    live.writers_of(&config).unwrap_or(writers)
-                };
                 next.rollback =
                     live.rollback_for(next.rollback, &config.changes(&current), None, is_managed)?;
-                next.config = Some(config);
             }
+            (next.config, next.owners) = (Some(config), owners);
             Ok(())
         };
         Ok(self.commit(request.if_version, request.comment, prepare).await?.0)
     }
 
-    /// Changes the options of one writer. Only the leader can call this, unless it is a dry run.
-    pub async fn edit(&self, mut edit: EditConfig) -> Result<ConfigEdited, ChangeError> {
-        if edit.is_member_file {
-            // The file also states what the members' files have dropped, also if a command set it last.
-            let files = self.compared();
-            let differing = files
-                .found
-                .edits
-                .iter()
-                .flat_map(|edit| &edit.options)
-                .chain(files.found.stale.keys());
-            edit.named.extend(
-                differing
-                    .filter(|option| !files.config.options.contains_key(*option))
-                    .cloned(),
-            );
+    /// The options and owners after a command has asked for `config`, or for the leader's own files. Unless it takes over, a
+    /// document that returns to an earlier version gets that version's owner back.
+    fn replacement(
+        &self,
+        config: Option<GroupConfig>,
+        take_over: bool,
+        (current, owners): (&GroupConfig, &Owners),
+    ) -> anyhow::Result<(GroupConfig, Owners)> {
+        let (config, earlier) = match config {
+            Some(config) => (config.clone(), self.owners_of(&config)),
+            None => self
+                .or_own_files(&Version::default())
+                .map(|(config, owners)| (config, Some(owners)))?,
+        };
+        let mut edit = EditConfig::default();
+        (edit.writer, edit.take_over) = (Writer::Edit, take_over);
+        edit.named.extend(config.changes(current));
+        edit.named.retain(|option| Document::of(option).is_some());
+        if certificate::is_newer(&config, current) {
+            edit.named.extend(CERTIFICATE.map(str::to_owned));
         }
+        edit.named
+            .iter()
+            .for_each(|option| edit.config.copy(option, &config));
+        ensure!(
+            config.kind() == current.kind() || current.kind().is_none(),
+            "it is not a configuration of this group's service"
+        );
+        let (next, admitted) = self.decide(&edit, current, owners)?;
+        let mut owners = admitted?;
+        for document in Document::ALL.into_iter().filter(|_| !take_over) {
+            if let Some(earlier) = earlier
+                .as_ref()
+                .filter(|_| edit.named.iter().any(|option| document.has(option)))
+            {
+                owners.copy(document, earlier, &next);
+            }
+        }
+        Ok((next, owners))
+    }
+
+    /// The valid configuration that `edit` asks for, and its owners, unless they refuse this writer.
+    fn decide(
+        &self,
+        edit: &EditConfig,
+        current: &GroupConfig,
+        owners: &Owners,
+    ) -> anyhow::Result<(GroupConfig, anyhow::Result<Owners>)> {
+        let (own, kind) = (self.own(), self.own().service.kind());
+        let local = (own.deployment() == Deployment::Local).then(|| {
+            let (mut flags, unreadable) = read_own_files(&own);
+            unreadable
+                .iter()
+                .for_each(|(option, _)| flags.copy(option, current));
+            flags
+        });
+        let request = Request {
+            edit,
+            current,
+            owners,
+            local: local.as_ref(),
+        };
+        ensure!(
+            edit.config.kind().is_none_or(|other| other == kind),
+            "it is not a configuration of a {kind} group"
+        );
+        if let Some(unknown) = request
+            .named()
+            .iter()
+            .find(|option| Declaration::of(kind, option).is_none())
+        {
+            anyhow::bail!("there is no option `{}`", unknown.escape_debug());
+        }
+        let mut wanted = request.wanted();
+        wanted.options.insert(KIND.to_owned(), kind.name().into());
+        // Members have always started with a flaw in their files, and raise an alarm for it.
+        let next = self.validated(wanted, current, edit.writer == Writer::File)?;
+        let admitted = request.admit(&next);
+        Ok((next, admitted))
+    }
+
+    /// Changes options, unless another writer owns their document. Only the leader can call this, unless it is a dry run.
+    pub async fn edit(&self, edit: EditConfig) -> Result<ConfigEdited, ChangeError> {
         if edit.dry_run {
             let (live, version) = (self.clone(), self.node().config().borrow().version());
             let mut edited =
-                validating(move || live.merge(&mut live.version(version).unwrap_or_default(), &edit)).await?;
+                validating(move || live.prepare_edit(&mut live.version(version).unwrap_or_default(), &edit))
+                    .await?;
             edited.version = version;
             return Ok(edited);
         }
         self.check_manager(false)?;
         let (if_version, comment) = (edit.if_version, edit.comment.clone());
         let (applied, mut edited) = self
-            .commit(if_version, comment, move |live, next| live.merge(next, &edit))
+            .commit(if_version, comment, move |live, next| {
+                live.prepare_edit(next, &edit)
+            })
             .await?;
         (edited.version, edited.is_new) = (applied.version, applied.is_new);
         for effect in &edited.effects {
@@ -152,7 +212,7 @@ impl LiveConfig {
             let stored = live.version(follows).ok();
             let mut next = stored.clone().unwrap_or_default();
             // Scripts use version 0 for a group that no command has configured.
-            let expected = if_version.filter(|version| *version > 0 || !next.writers.are_all_files());
+            let expected = if_version.filter(|version| *version > 0 || !next.owners.are_all_files());
             let options = |version: &Version| live.or_own_files(version).unwrap_or_default().0;
             let (before, outcome) = (options(&next), prepare(&live, &mut next)?);
             live.keep_rules_of_sources(&before, &mut next)?;
@@ -200,28 +260,11 @@ impl LiveConfig {
         Ok((applied, outcome))
     }
 
-    fn merge(&self, next: &mut Version, edit: &EditConfig) -> anyhow::Result<ConfigEdited> {
-        let (named, kind, mut edited) = (
-            writers::named(edit),
-            self.own().service.kind(),
-            ConfigEdited::default(),
-        );
-        ensure!(
-            edit.config.kind().is_none_or(|other| other == kind),
-            "it is not a configuration of a {kind} group"
-        );
-        if let Some(unknown) = named
-            .iter()
-            .find(|option| Declaration::of(kind, option).is_none())
-        {
-            anyhow::bail!("there is no option `{}`", unknown.escape_debug());
-        }
+    fn prepare_edit(&self, next: &mut Version, edit: &EditConfig) -> anyhow::Result<ConfigEdited> {
         let (current, before) = self.or_own_files(next)?;
-        let (mut config, mut writers) = (current.clone(), before.clone());
-        writers.merge(&mut config, edit);
-        // Members have always started with a flaw in their files, and raise an alarm for it.
-        let config = self.validated(config, &current, edit.writer == Writer::File)?;
-        let changed = config.changes(&current);
+        let (config, admitted) = self.decide(edit, &current, &before)?;
+        let (changed, mut edited) = (config.changes(&current), ConfigEdited::default());
+        edited.changes = OptionChange::between(&current, &config);
         edited.effects = effects(&current, &config, &|source| {
             self.0.files_of.get().map(|count| count(source, None))
         });
@@ -231,39 +274,35 @@ impl LiveConfig {
                 "replaces a configuration that cannot be decrypted, with any access rules in it".to_owned(),
             );
         }
-        for option in changed.iter().filter(|_| edit.writer == Writer::Apply) {
-            let people = &before.of(option) & &[Writer::Set, Writer::Edit].into();
-            if !people.is_empty() {
-                edited.effects.push(format!(
-                    "overwrites {option}, which comes from {}",
-                    Writer::list(&people)
-                ));
-            }
+        edited.kept = before.origins(&config);
+        edited.kept.retain(|option, _| {
+            edit.writer == Writer::Apply && !edit.named.contains(option) && !edit.config.has(option)
+        });
+        if edit.dry_run {
+            edited.refusal = admitted.err().map(|error| error.to_string());
+            return Ok(edited);
         }
+        next.owners = admitted?;
         // Applying what is on trial must not pass for keeping it.
         let repeats_trial = edit.writer == Writer::Apply
             && edit.try_seconds.is_none()
             && matches!(next.rollback, Rollback::UnlessConfirmed { .. });
-        if !edit.dry_run && (repeats_trial || !changed.is_empty()) {
+        if repeats_trial || !changed.is_empty() || next.owners != before {
             self.check_addresses(&config, &current)?;
             next.rollback = self.rollback_after(next.rollback, &changed, edit)?;
         }
-        (edited.changes, edited.kept) = (OptionChange::between(&current, &config), writers.origins(&config));
-        edited
-            .kept
-            .retain(|option, _| edit.writer == Writer::Apply && !named.contains(option));
-        (next.config, next.writers) = (Some(config), writers);
-        if named.contains(CLIENT_CA) {
+        if config.options.contains_key(CLIENT_CA) || edit.named.contains(CLIENT_CA) {
             next.required.clear();
         }
+        next.config = Some(config);
         if edit.keeps_rules {
             self.keep_rules(next, Vec::from_iter(ReadRules::of(&current)))?;
         }
         Ok(edited)
     }
 
-    /// The writers of the newest earlier version with these options, which a rollback restores too.
-    fn writers_of(&self, config: &GroupConfig) -> Option<Writers> {
+    /// The owners in the newest version with these options.
+    fn owners_of(&self, config: &GroupConfig) -> Option<Owners> {
         let history = self.node().config().borrow().clone();
         let mut versions = history
             .versions()
@@ -273,7 +312,7 @@ impl LiveConfig {
         Some(
             versions
                 .find(|version| version.config.as_ref() == Some(config))?
-                .writers,
+                .owners,
         )
     }
 
@@ -286,7 +325,7 @@ impl LiveConfig {
         {
             return Ok(());
         }
-        let wanted = Effective::of(&self.own(), Some(config), &Writers::default(), Part::Member)?.config;
+        let wanted = Effective::of(&self.own(), Some(config), &Owners::default(), Part::Member)?.config;
         crate::config::usable_virtual_ips(&wanted)?;
         let held = &self.effective().config.addresses;
         let new = wanted.addresses.iter().filter(|address| !held.contains(address));
@@ -327,7 +366,7 @@ impl LiveConfig {
             }
         }
         let own = self.0.own.borrow().clone();
-        let wanted = Effective::of(&own, Some(&config), &Writers::default(), Part::Member)?;
+        let wanted = Effective::of(&own, Some(&config), &Owners::default(), Part::Member)?;
         // A pod may lack the volumes that a new configuration needs, until it is replaced. A broken source must not
         // block the change of another option.
         let has_new_sources = config.options.get(SOURCES) != current.options.get(SOURCES);

@@ -1,7 +1,7 @@
 //! The entries of the options that list who is admitted: tokens, users and clients' host names. Pure.
 
 use operator_api::config::group::GroupConfig;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::config::effects::{CLIENT_HOSTS, TOKENS, USERS, file_text};
 
@@ -39,36 +39,6 @@ pub(super) fn lapse(option: &str, own: &GroupConfig, group: &GroupConfig) -> Opt
     widened.map(|_| format!("a prefix in {option} is missing or empty, which gives its token all keys"))
 }
 
-/// The group's `option` without the names that a member's `own` files lack; `None` if they lack none.
-pub(super) fn after_removals(option: &str, own: &GroupConfig, group: &GroupConfig) -> Option<GroupConfig> {
-    let (own, mut next) = (entries(own, option), GroupConfig::default());
-    let (kept, removed): (Vec<_>, Vec<_>) = entries(group, option)
-        .into_iter()
-        .partition(|entry| has_name(&own, entry));
-    match option {
-        // An empty list would admit every host name, or free every nick.
-        CLIENT_HOSTS if kept.is_empty() => return None,
-        USERS if kept.is_empty() && removed.first()?.is_object() => return None,
-        CLIENT_HOSTS => drop(next.options.insert(option.to_owned(), kept.into())),
-        TOKENS => next.store(option, format!("{:#}\n", json!({"tokens": kept}))),
-        _ if removed.first()?.is_object() => next.store(option, format!("{:#}\n", json!(kept))),
-        _ => next.store(
-            option,
-            kept.iter()
-                .filter_map(Value::as_str)
-                .flat_map(|line| [line, "\n"])
-                .collect(),
-        ),
-    }
-    (!removed.is_empty()).then_some(next)
-}
-
-/// Whether `option` in `next` has fewer entries than in `group`, and no others.
-pub(super) fn only_removes(option: &str, next: &GroupConfig, group: &GroupConfig) -> bool {
-    let [next, group] = [next, group].map(|config| entries(config, option));
-    next.len() < group.len() && next.iter().all(|entry| group.contains(entry))
-}
-
 /// The objects of a tokens file or a hub's users file, the lines of a boot server's, or the host names.
 pub(super) fn entries(config: &GroupConfig, option: &str) -> Vec<Value> {
     let text = file_text(config, option);
@@ -100,6 +70,8 @@ fn has_name(entries: &[Value], entry: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     /// Each form of credentials, with an entry for each word of `words`: a letter as its name, and a digit as its secret.
@@ -147,22 +119,5 @@ mod tests {
                 );
             }
         }
-    }
-
-    #[test]
-    fn removals_take_names_from_the_group_and_add_or_change_nothing() {
-        for form in 0..4 {
-            let [(option, own), (_, group), (_, expected)] =
-                ["a1 c1", "a2 b1", "a2"].map(|words| forms(words)[form].clone());
-            let next = after_removals(option, &own, &group).unwrap();
-            assert_eq!(entries(&next, option), entries(&expected, option), "form {form}");
-            assert_eq!(after_removals(option, &own, &next), None, "form {form}");
-        }
-        let [(option, own), (_, group)] = ["a1", "b1"].map(|words| forms(words)[3].clone());
-        assert_eq!(
-            after_removals(option, &own, &group),
-            None,
-            "no host name would be left"
-        );
     }
 }

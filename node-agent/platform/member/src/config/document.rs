@@ -2,28 +2,32 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use operator_api::config::Declaration;
-use operator_api::config::group::{CLIENT_CA, GroupConfig, NESTED, STORED, Scope, placeholder};
+use operator_api::config::group::{
+    CLIENT_CA, GroupConfig, KIND, NESTED, Options, STORED, Scope, placeholder,
+};
 use operator_api::{MemberConfig, ServiceKind};
 use serde_json::Value;
 
 use crate::config::effective::{Effective, Part, stored_text};
+use crate::config::owners::Owners;
 use crate::config::syntax::Parsed;
-use crate::config::writers::Writers;
 use crate::config::{Checked, ServiceCheck, machine};
 
 /// A valid file.
 #[derive(Debug)]
-pub struct Document {
+pub struct ValidFile {
     /// The group's options, with the content of the files that they name.
     pub config: GroupConfig,
-    /// The group's options that it names, also with their defaults or with `null`.
+    /// The group's options that it names, also with their defaults or with `null`, and `service.kind` if it has that section.
     pub named: BTreeSet<String>,
     /// Whether it is a member's whole file.
     pub is_member_file: bool,
+    /// See [`machine_settings`].
+    pub machine: Options,
     /// What the file states, but the group does not store.
     pub warnings: Vec<String>,
 }
@@ -34,9 +38,18 @@ pub fn service_of(file: &Path) -> anyhow::Result<Option<ServiceKind>> {
     Ok(serde_json::from_value(fields["service"]["kind"].clone()).ok())
 }
 
+/// The data directory that a member's file names, if any.
+pub fn data_dir_of(file: &Path) -> anyhow::Result<Option<PathBuf>> {
+    Ok(parse(file)?
+        .fields
+        .get("dataDir")
+        .and_then(Value::as_str)
+        .map(PathBuf::from))
+}
+
 /// Reads the group's options from a file, with the content of the files that they name. A relative path starts at the
 /// file's directory. An error names the line.
-pub fn read(file: &Path, kind: ServiceKind, service_check: ServiceCheck) -> anyhow::Result<Document> {
+pub fn read(file: &Path, kind: ServiceKind, service_check: ServiceCheck) -> anyhow::Result<ValidFile> {
     let directory = file.parent().unwrap_or(Path::new("."));
     parse(file)?.validated(file, |fields| {
         group_config(&fields, kind, directory, service_check)
@@ -48,7 +61,7 @@ pub fn check(
     file: &Path,
     service: Option<ServiceKind>,
     service_check: ServiceCheck,
-) -> anyhow::Result<Document> {
+) -> anyhow::Result<ValidFile> {
     let kind = service.or(service_of(file)?);
     let document = read(
         file,
@@ -80,9 +93,10 @@ fn group_config(
     kind: ServiceKind,
     directory: &Path,
     service_check: ServiceCheck,
-) -> anyhow::Result<Document> {
+) -> anyhow::Result<ValidFile> {
     let (mut fields, mut named) = (fields.clone(), BTreeSet::new());
     take_names(&mut fields, "", kind, &mut named);
+    named.extend(fields.get("service").map(|_| KIND.to_owned()));
     let mut group = GroupConfig::of_member(&typed(&fields, kind)?, false);
     if fields["service"]["clientCaFile"].is_null() {
         // `typed` has made one up.
@@ -111,19 +125,38 @@ fn group_config(
                 .to_owned(),
         );
     }
-    Ok(Document {
+    Ok(ValidFile {
         named,
         is_member_file,
+        machine: machine_settings(&fields, kind),
         warnings,
         config: group,
     })
+}
+
+/// The settings in a file that no command changes, such as `logLevel`. Those that tell one machine or role from another are
+/// left out, so that any machine's file can be applied.
+pub(super) fn machine_settings(fields: &Value, kind: ServiceKind) -> Options {
+    let is_identity = |name: &str| {
+        ["name", "dataDir", "peer", "admin", KIND].contains(&name) || machine::OWN_FIELDS.contains(&name)
+    };
+    let section = |fields: &Value, prefix: &str| {
+        let fields = fields.as_object().into_iter().flatten();
+        Vec::from_iter(fields.map(|(name, value)| (format!("{prefix}{name}"), value.clone())))
+    };
+    let mut settings =
+        Options::from_iter([section(fields, ""), section(&fields["service"], "service.")].concat());
+    settings.retain(|name, _| {
+        name != "service" && !is_identity(name) && Scope::of(kind, name, false) == Scope::Machine
+    });
+    settings
 }
 
 /// Validates a configuration as for any machine.
 fn validate(group: &GroupConfig, kind: ServiceKind, service_check: ServiceCheck) -> anyhow::Result<()> {
     let anywhere: MemberConfig = crate::config::file::typed(any_machine(kind))?;
     service_check(
-        &Effective::of(&anywhere, Some(group), &Writers::default(), Part::Member)?,
+        &Effective::of(&anywhere, Some(group), &Owners::default(), Part::Member)?,
         false,
     )?
     .refuse_flaw()

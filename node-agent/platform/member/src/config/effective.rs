@@ -7,14 +7,16 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow, ensure};
 use base::TextInput;
 use operator_api::MemberConfig;
-use operator_api::config::group::{CLIENT_CRL, GroupConfig, MAP_FILE, STORED, Scope, placeholder};
+use operator_api::config::group::{
+    CLIENT_CRL, GroupConfig, HTTP_LISTEN, KIND, MAP_FILE, SOURCES, STORED, Scope, placeholder,
+};
 use operator_api::config::read_rules::ReadRules;
-use operator_api::config::{Declaration, Deployment, ServiceKind};
+use operator_api::config::{Declaration, Deployment, Document, ServiceKind};
 use serde_json::Value;
 
 use crate::config::client_cas;
 use crate::config::effects::{CLIENT_HOSTS, READ_RULES, USERS};
-use crate::config::writers::{KIND, SOURCES, Writers};
+use crate::config::owners::{Owner, Owners};
 
 /// Maximum size of a file that an option names, in bytes. The group stores less; this keeps a wrong file out of memory.
 pub(super) const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -81,7 +83,7 @@ impl Effective {
     pub(super) fn of(
         own: &MemberConfig,
         group: Option<&GroupConfig>,
-        writers: &Writers,
+        owners: &Owners,
         part: Part,
     ) -> anyhow::Result<Self> {
         let Some(mut group) = group.cloned() else {
@@ -95,7 +97,7 @@ impl Effective {
                 && option != CLIENT_HOSTS
                 && !client_cas::OPTIONS.contains(&option)
                 && named.options.contains_key(option)
-                && writers.leave_to_files(option)
+                && !owners.is_commanded(option)
         };
         let (mut guards, mut ignored) = (Vec::new(), Vec::new());
         if is_cache {
@@ -103,21 +105,20 @@ impl Effective {
             narrow_hosts(&mut group, &named)?;
             ignored = named.changes(&group);
             ignored.retain(|option| {
-                writers.began_with_files
+                owners.began_with_files
                     && named.options.contains_key(option)
                     && !only_refuses(option, &named, &group)
                     && !stays(option)
                     && part.takes(own.service.kind(), option, false)
             });
         }
-        if writers.leave_to_files(SOURCES) {
+        if !owners.is_commanded(SOURCES) {
             use_own_directories(&mut group, &named);
         }
         let config = group.overlay_on(own, |option, scope| {
-            // An edited option that needs a restart must take effect with that restart, before the log has it.
             let is_own = scope == Scope::Restart || part == Part::Cache && !READ_RULES.contains(&option);
             let is_unstored = client_cas::OPTIONS.contains(&option) && !group.options.contains_key(option);
-            !(stays(option) || is_unstored || is_own && writers.leave_to_files(option))
+            !(stays(option) || is_unstored || is_own && is_left_to_file(option, own, &group, owners))
                 && part.takes(own.service.kind(), option, group.is_managed)
         });
         let config = config.map_err(|why| anyhow!(why))?;
@@ -194,6 +195,22 @@ impl Effective {
     }
 }
 
+/// Whether a process takes `option` from its `own` file, if that needs a restart or the process is an edge cache. So an edit
+/// takes effect with that restart, before the log has it.
+pub(super) fn is_left_to_file(
+    option: &str,
+    own: &MemberConfig,
+    group: &GroupConfig,
+    owners: &Owners,
+) -> bool {
+    let is_of_commands =
+        Document::of(option).is_some_and(|document| owners.of(document, group) == Some(Owner::Commands));
+    // The members on one machine need their own ports.
+    let is_own_port = || option == HTTP_LISTEN && GroupConfig::of_member(own, false).has(HTTP_LISTEN);
+    !owners.is_commanded(option)
+        && (!is_of_commands || own.cache.is_some() || own.deployment() == Deployment::Local || is_own_port())
+}
+
 /// The sets of rules that an edge cache enforces besides the mixture that it runs: its `own` and the group's, each with its
 /// users. `stays` says whether the mixture has the cache's value of an option.
 fn cache_guards(own: &GroupConfig, group: &GroupConfig, stays: &dyn Fn(&str) -> bool) -> Vec<ReadRules> {
@@ -260,7 +277,7 @@ pub(super) fn stored_text(option: &str, input: &TextInput) -> anyhow::Result<Str
 }
 
 /// Each machine's file may keep a source's files in another place.
-pub(super) fn use_own_directories(group: &mut GroupConfig, own: &GroupConfig) {
+fn use_own_directories(group: &mut GroupConfig, own: &GroupConfig) {
     for source in group
         .options
         .get_mut(SOURCES)

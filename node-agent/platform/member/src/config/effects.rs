@@ -1,11 +1,9 @@
 //! What a change of the configuration takes away from clients, or opens to them. Pure.
 
-use operator_api::config::group::{CLIENT_CA, CLIENT_CRL, GroupConfig, MAP_FILE};
+use operator_api::config::group::{CLIENT_CA, CLIENT_CRL, GroupConfig, MAP_FILE, SOURCES};
 use operator_api::config::read_rules::ReadRules;
 use operator_api::config::{Lapse, StoreAccess};
 use serde_json::Value;
-
-use crate::config::writers::SOURCES;
 
 /// The options that decide who may read a file or a key. Edge caches inherit them.
 pub(super) const READ_RULES: [&str; 7] = [
@@ -61,7 +59,10 @@ pub fn effects(
         let has_lines = lapse.field == MAP_FILE && !file_text(next, MAP_FILE).trim().is_empty();
         !has_lines && ![NAMES, UPLOADS, SOURCES, ADDRESSES].contains(&lapse.field.as_str())
     });
-    let mut effects = Vec::from_iter(lapses.map(|lapse| lapse.effect.to_owned()));
+    let mut effects = Vec::from_iter(lapses.map(|lapse| match lapse.field == lapse.option() {
+        true => lapse.effect.to_owned(),
+        false => format!("{}, without {}", lapse.effect, lapse.field),
+    }));
     if next.options.contains_key(TOKENS) && !current.options.contains_key(TOKENS) {
         effects.push("refuses all clients without a token".to_owned());
     }

@@ -4,14 +4,13 @@
 //! A source's files leave later than its configuration, so their rules stay too, until those files are gone.
 
 use anyhow::ensure;
-use operator_api::config::group::GroupConfig;
+use operator_api::config::group::{GroupConfig, SOURCES};
 use operator_api::config::read_rules::ReadRules;
 
 use crate::config::change::ChangeError;
 use crate::config::effective::Part;
 use crate::config::live::{CHECK_INTERVAL, LiveConfig, State};
 use crate::config::version::Version;
-use crate::config::writers::SOURCES;
 
 /// Maximum number of sets that a change may leave. Each request passes all of them.
 const SETS_MAX: usize = 16;

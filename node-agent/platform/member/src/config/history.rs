@@ -1,14 +1,15 @@
 //! Reads the versions of the group's configuration.
 
 use anyhow::Context;
-use operator_api::admin::config::{ConfigRevision, ConfigShown, Origins};
+use operator_api::admin::config::{ConfigRevision, ConfigShown, OptionChange, Origins};
 use operator_api::config::group::GroupConfig;
 use replication::ConfigVersion;
 
+use crate::config::document::machine_settings;
 use crate::config::effective::Effective;
 use crate::config::live::LiveConfig;
+use crate::config::owners::Owners;
 use crate::config::version::Version;
-use crate::config::writers::Writers;
 
 impl LiveConfig {
     /// The newest version that this member has, or the one given. Blocks while it reads the member's own files.
@@ -19,14 +20,18 @@ impl LiveConfig {
             version,
             is_from_files: stored.config.is_none(),
             config: self.or_own_files(&stored)?.0,
+            machine: Some(machine_settings(
+                &self.0.state.borrow().written,
+                self.own().service.kind(),
+            )),
         })
     }
 
-    /// The writers of the options that [`Self::shown`] returns.
+    /// The owners of the options that [`Self::shown`] returns.
     pub fn origins(&self, version: Option<u64>) -> anyhow::Result<Origins> {
         let version = version.unwrap_or_else(|| self.node().config().borrow().version());
-        let (config, writers) = self.or_own_files(&self.version(version)?)?;
-        Ok(writers.origins(&config))
+        let (config, owners) = self.or_own_files(&self.version(version)?)?;
+        Ok(owners.origins(&config))
     }
 
     /// The versions that this member keeps, oldest first.
@@ -52,6 +57,13 @@ impl LiveConfig {
             .collect()
     }
 
+    /// The changes from the version `number` to the one in force; none if that one is no longer kept.
+    pub fn changes_since(&self, number: u64) -> Vec<OptionChange> {
+        let (before, (_, now)) = (self.version(number).unwrap_or_default().config, self.in_force());
+        let both = before.as_ref().zip(now.config.as_ref());
+        both.map_or_else(Vec::new, |(before, now)| OptionChange::between(before, now))
+    }
+
     /// What stands for the configuration while the group has none.
     pub(super) fn version_zero(&self) -> Version {
         Version {
@@ -74,13 +86,13 @@ impl LiveConfig {
     }
 
     /// The options of a version, or those of this member's files if it has none.
-    pub(super) fn or_own_files(&self, version: &Version) -> anyhow::Result<(GroupConfig, Writers)> {
+    pub(super) fn or_own_files(&self, version: &Version) -> anyhow::Result<(GroupConfig, Owners)> {
         if let Some(config) = &version.config {
-            return Ok((config.clone(), version.writers.clone()));
+            return Ok((config.clone(), version.owners.clone()));
         }
         let config = self.own_files(false)?;
-        let writers = Writers::of_files(&config, &self.0.flags);
-        Ok((config, writers))
+        let owners = Owners::of_files(&config);
+        Ok((config, owners))
     }
 
     /// The group's options in this member's own file, with the content of the files that they name.

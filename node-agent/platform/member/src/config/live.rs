@@ -1,6 +1,5 @@
 //! Keeps a running member's configuration current: applies each version in the log, and each reload of its own file.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -9,9 +8,9 @@ use base::{Settled, blocking};
 use jiff::Timestamp;
 use keys::Keys;
 use operator_api::MemberConfig;
-use operator_api::admin::config::ConfigStatus;
+use operator_api::admin::config::{ConfigStatus, Writer};
 use operator_api::config::Deployment;
-use operator_api::config::group::differing_options;
+use operator_api::config::group::{SOURCES, differing_options};
 use parking_lot::Mutex;
 use replication::{ConfigVersion, NoRules, Node, Shutdown};
 use serde_json::Value;
@@ -19,13 +18,12 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::check::ServiceCheck;
-use super::effective::{Effective, Part, Reading};
+use super::effective::{Effective, Part, Reading, is_left_to_file};
 use super::effects::USERS;
-use super::merge::OwnFiles;
+use super::own_files::OwnFiles;
 use super::restore::{AddressHolder, export, restore};
 use super::startup::Hints;
 use super::version::Version;
-use super::writers::SOURCES;
 
 /// Puts a configuration into force in the service. On an error, nothing has changed.
 pub type Reconfigure = Arc<dyn Fn(&Effective) -> anyhow::Result<()> + Send + Sync>;
@@ -46,8 +44,6 @@ pub struct Setup {
     pub own: MemberConfig,
     /// Its file as the author wrote it; null if it has none.
     pub written: Arc<Value>,
-    /// The group's options that come from the command line.
-    pub flags: BTreeSet<String>,
     /// Decrypt the group's configuration.
     pub keys: Keys,
     /// Decides which of the group's options apply.
@@ -73,7 +69,6 @@ pub(super) struct Shared {
     pub(super) part: Part,
     pub(super) check: ServiceCheck,
     keys: Keys,
-    pub(super) flags: BTreeSet<String>,
     /// Held from reading the newest version until the next one is committed.
     pub(super) changing: tokio::sync::Mutex<()>,
     pub(super) files_of: OnceLock<CountFiles>,
@@ -105,7 +100,10 @@ pub(super) struct State {
     is_new: bool,
     /// See [`LiveConfig::has_checked_files`].
     has_checked_files: bool,
-    is_reloaded: bool,
+    /// How often the member's file has been read again.
+    reloads: u64,
+    /// The value of `reloads` at the last attempt to put the configuration into force, and why that has failed.
+    attempt: (u64, Option<String>),
     /// Whether the file's settings for finding the group and for leading have changed since the start.
     has_new_machine_settings: bool,
 }
@@ -120,7 +118,6 @@ impl LiveConfig {
             part: setup.part,
             check: setup.check,
             keys: setup.keys.clone(),
-            flags: setup.flags.clone(),
             changing: tokio::sync::Mutex::default(),
             files_of: OnceLock::new(),
             effective: watch::Sender::new(Arc::new(Effective::own(setup.own.clone()))),
@@ -256,13 +253,23 @@ impl LiveConfig {
         self.0.state.borrow().version.config.is_some()
     }
 
-    /// Replaces the member's own configuration after its file was read again.
-    pub fn reload(&self, own: MemberConfig, written: Value, has_new_machine_settings: bool) {
+    /// Replaces the member's own configuration after its file was read again. Returns why it is not in force afterwards.
+    pub async fn reload(
+        &self,
+        own: MemberConfig,
+        written: Value,
+        has_new_machine_settings: bool,
+    ) -> Option<String> {
+        let mut reloads = 0;
         self.0.state.send_modify(|state| {
-            state.written = Arc::new(written);
-            (state.has_new_machine_settings, state.is_reloaded) = (has_new_machine_settings, true)
+            reloads = state.reloads + 1;
+            (state.written, state.reloads) = (Arc::new(written), reloads);
+            state.has_new_machine_settings = has_new_machine_settings;
+            self.0.own.send_replace(Arc::new(own));
         });
-        self.0.own.send_replace(Arc::new(own));
+        let mut state = self.0.state.subscribe();
+        let attempted = state.wait_for(|state| state.attempt.0 >= reloads).await;
+        attempted.ok()?.attempt.1.clone()
     }
 
     /// Resolves when the member has to restart, because an option that needs that changed while it was down.
@@ -303,7 +310,13 @@ impl LiveConfig {
     /// Applies the newest version, and reports a failure. Returns whether it is in force.
     fn try_apply(&self, newest: Option<&ConfigVersion>, reconfigure: &Reconfigure) -> bool {
         let health = self.0.node.health();
-        let Err(error) = self.apply(newest, reconfigure) else {
+        let reloads = self.0.state.borrow().reloads;
+        let applied = self.apply(newest, reconfigure);
+        let failure = applied.as_ref().err().map(|error| format!("{error:#}"));
+        self.0
+            .state
+            .send_modify(|state| state.attempt = (reloads, failure));
+        let Err(error) = applied else {
             // The members never see the certificates of a cache's clients, so only the cache can refuse them.
             if self.own().service.kind().has_client_ca() && self.0.node.awaits_upstream_config() {
                 return false;
@@ -371,12 +384,14 @@ impl LiveConfig {
         hints.timing = stored
             .config
             .as_ref()
-            .filter(|group| !group.is_managed && !stored.writers.leave_to_files("timing"))
+            .filter(|group| {
+                !group.is_managed && !is_left_to_file("timing", &self.own(), group, &stored.owners)
+            })
             .map(|_| wanted.config.timing);
         // A member that was down during the change has no clients yet, so a restart disturbs none.
         let restarts = !needs_restart.is_empty()
             && version > 0
-            && !self.0.state.borrow().is_reloaded
+            && self.0.state.borrow().reloads == 0
             && since_ms < self.0.started_ms
             && hints.restarted_for != version;
         hints.restarted_for = if restarts { version } else { hints.restarted_for };
@@ -412,22 +427,14 @@ impl LiveConfig {
             .transpose()?
             .unwrap_or_else(|| self.version_zero());
         self.compare_own_files(newest.map_or(0, |newest| newest.version), &version);
-        let (mut writers, files) = (version.writers.clone(), self.compared());
+        let mut owners = version.owners.clone();
         // A source's new directory waits for the rest of its edit, which may have the rule that protects the files.
-        let is_moved =
-            |edit: &&crate::config::Edit| edit.options.contains(SOURCES) && !edit.votes.contains_key(SOURCES);
-        if files
-            .found
-            .edits
-            .iter()
-            .find(is_moved)
-            .is_some_and(|edit| !edit.votes.is_empty())
-        {
-            writers.replace(vec![SOURCES.to_owned()]);
+        if self.compared().found.awaits_sources {
+            owners.record([SOURCES], Writer::Apply);
         }
         let mut config = version.config.clone();
         let revoked = config.as_mut().map(|config| version.revoked.enforce(config));
-        let mut wanted = Effective::of(&self.own(), config.as_ref(), &writers, self.0.part)?;
+        let mut wanted = Effective::of(&self.own(), config.as_ref(), &owners, self.0.part)?;
         wanted.revoked = revoked.unwrap_or_default();
         wanted.is_closed = version.is_closed(&self.own());
         wanted.authority = version.authority.clone().filter(|_| wanted.is_closed);

@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use keys::secret::{self, Secret};
 use operator_api::Bytes;
-use operator_api::config::{Deployment, Listeners, MemberConfig, ServiceKind, StoreAccess};
+use operator_api::config::{Deployment, Listeners, MemberConfig, ServiceKind};
 use replication::{Candidacy, Seeds};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -138,22 +138,6 @@ pub struct Options {
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<PathBuf>,
-}
-
-impl Options {
-    /// The group's options that these flags set.
-    pub fn group_options(&self) -> std::collections::BTreeSet<String> {
-        let flags = [
-            ("addresses", !self.addresses.is_empty()),
-            ("virtualMac", self.virtual_mac),
-            (StoreAccess::OPTION, self.access.is_some()),
-        ];
-        flags
-            .iter()
-            .filter(|(_, is_set)| *is_set)
-            .map(|(option, _)| (*option).to_owned())
-            .collect()
-    }
 }
 
 /// The seed addresses and related settings with which a member outside Kubernetes finds its group.
@@ -341,7 +325,7 @@ impl Machine {
         self.leadership.candidacy
     }
 
-    /// Equal for machines whose settings differ at most in their priority.
+    /// Equal for machines whose settings differ at most in their priority and their seeds.
     pub fn fixed_settings(&self) -> String {
         let LeadershipSettings {
             candidacy,
@@ -351,7 +335,6 @@ impl Machine {
         format!(
             "{:?}",
             (
-                &self.seeds,
                 &self.secret.file,
                 self.remove_after,
                 *candidacy == Candidacy::Witness,

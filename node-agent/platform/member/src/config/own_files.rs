@@ -1,25 +1,37 @@
-//! Reads the member's own files for `merge.rs`, and keeps their baseline in the data directory.
+//! Reads the member's own files for `comparison.rs`, and keeps their baseline in the data directory.
 
 use std::sync::Arc;
 
 use base::atomic::Fsync;
 use base::{Settled, StateFile};
 use operator_api::MemberConfig;
-use operator_api::admin::config::{EditConfig, Writer};
+use operator_api::admin::config::EditConfig;
 use operator_api::config::Deployment;
 use operator_api::config::group::GroupConfig;
 use replication::{CONFIG_VERSIONS_MAX, NoRules};
 use tokio::time::Instant;
 
 use crate::config::client_cas;
+use crate::config::comparison::{Comparison, Difference, Digests, Facts, compare, shared_digests};
 use crate::config::credentials::revives;
 use crate::config::effective::{Part, Reading, read_own_files};
 use crate::config::effects::restricts_access;
 use crate::config::live::LiveConfig;
-use crate::config::merge::{Digests, Edit, Facts, OwnFiles, PER_MACHINE, compare, shared_digests};
 use crate::config::version::Version;
 
 const BASELINE_FILE: &str = "config-baseline.json";
+
+/// The last comparison of the member's files with the group's configuration.
+#[derive(Debug, Default)]
+pub struct OwnFiles {
+    /// Its result.
+    pub found: Comparison,
+    /// The options that members compare while the group stores none.
+    pub running: Option<Digests>,
+    config: GroupConfig,
+    /// The version that was compared; 0 if none was.
+    version: u64,
+}
 
 impl LiveConfig {
     /// How this member's files differ from the group's configuration.
@@ -27,13 +39,10 @@ impl LiveConfig {
         self.0.state.borrow().own_files.clone()
     }
 
-    /// The request that commits one of the edits in `files`.
-    pub fn request_for(&self, files: &OwnFiles, edit: &Edit) -> EditConfig {
-        let mut request = EditConfig::default();
-        request.config = edit.values.clone();
-        (request.writer, request.if_version) = (Writer::File, Some(files.version));
-        (request.named, request.flags) = (edit.options.clone(), self.0.flags.clone());
-        request.keeps_rules = edit.keeps_rules;
+    /// The request that commits one of the differences in `files`.
+    pub fn request_for(&self, files: &OwnFiles, difference: &Difference) -> EditConfig {
+        let mut request = difference.request.clone();
+        request.if_version = Some(files.version);
         request.comment = format!("the files of {}", self.own().name);
         request
     }
@@ -47,10 +56,10 @@ impl LiveConfig {
         let files = self.compared();
         let mut edited = files
             .found
-            .edits
+            .differences
             .iter()
-            .filter(|edit| edit.held.is_none())
-            .flat_map(|edit| &edit.options);
+            .filter(|difference| difference.is_proposed())
+            .flat_map(|difference| &difference.edited);
         edited.any(|option| awaits_all || restricts_access(&files.config.only(option)))
     }
 
@@ -95,12 +104,10 @@ impl LiveConfig {
                 let facts = Facts {
                     own: &config,
                     written: &written,
-                    is_complete: own.deployment() == Deployment::Machine && written["service"].is_object(),
                     is_local: own.deployment() == Deployment::Local,
                     unreadable: &unreadable,
                     group,
-                    writers: &version.writers,
-                    tried: &self.tried_options(version),
+                    owners: &version.owners,
                     revives: &|option| self.is_outdated(option, &config, group),
                     digest: &|text| self.keys().digest(text),
                 };
@@ -151,9 +158,7 @@ impl LiveConfig {
             return None;
         }
         match self.effective().exported(false) {
-            Ok(running) => Some(shared_digests(&running, &PER_MACHINE, &|text| {
-                self.keys().digest(text)
-            })),
+            Ok(running) => Some(shared_digests(&running, false, &|text| self.keys().digest(text))),
             // A file that is being replaced may be unreadable for a moment.
             Err(_) => self.compared().running.clone(),
         }
@@ -161,10 +166,10 @@ impl LiveConfig {
 }
 
 /// Reads the baseline. A damaged one leaves the age of the member's files unknown, which is the case in which [`compare`]
-/// trusts them least: they remove nothing, and overrule no command.
+/// trusts them least.
 fn stored_baseline(file: &StateFile<Digests>) -> Option<Digests> {
     file.read().unwrap_or_else(|error| {
-        tracing::warn!(%error, "this machine's last edits are unknown, so its files remove no option and overrule no command");
+        tracing::warn!(%error, "this machine's last edits are unknown, so its files count as those of a new machine");
         None
     })
 }

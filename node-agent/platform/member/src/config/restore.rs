@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use keys::{Keys, Label, Unreadable};
 use operator_api::MemberConfig;
+use operator_api::admin::config::Writer;
 use operator_api::config::group::{CLIENT_CRL, GroupConfig};
 use operator_api::config::read_rules::ReadRules;
-use operator_api::config::{Deployment, StoreAccess};
+use operator_api::config::{Deployment, Document, StoreAccess};
 use parking_lot::Mutex;
 use replication::{ConfigHistory, ConfigVersion, ExportTo};
 use tokio::time::Instant;
@@ -17,6 +18,7 @@ use crate::config::client_cas;
 use crate::config::closing::is_closed_by_default;
 use crate::config::effective::{Effective, Part, read_own_files};
 use crate::config::effects::{closing_options, restricts_access};
+use crate::config::owners::Owner;
 use crate::config::version::Version;
 
 /// The name of the only member of a test restore.
@@ -73,8 +75,14 @@ pub fn check_restore(
     restores_config: bool,
 ) -> anyhow::Result<()> {
     let keys = Keys::open(keys::CredentialFiles::of(own, secret), false)?;
-    let restored = restore(history, &keys, own, (restores_config, &AddressHolder::default()));
-    restored.map(drop).map_err(anyhow::Error::msg)
+    let holder = AddressHolder::default();
+    loop {
+        let restored = restore(history, &keys, own, (restores_config, &holder));
+        if restored.is_ok() || !holder.may_let_go() {
+            return restored.map(drop).map_err(anyhow::Error::msg);
+        }
+        std::thread::sleep(PROBE_PAUSE);
+    }
 }
 
 /// The configuration of a restored group.
@@ -203,7 +211,9 @@ fn close_again(latest: &mut Version, label: &Label, earlier: impl Iterator<Item 
         for option in closing_options(&former).filter(|option| label.required.contains(option)) {
             if !config.options.contains_key(&option) {
                 config.copy(&option, &former);
-                latest.writers.copy(&option, &version.writers);
+                if version.owners.is_commanded(&option) {
+                    latest.owners.record([option], Writer::Apply);
+                }
             }
         }
     }
@@ -242,10 +252,17 @@ impl AddressHolder {
         };
         seen.as_ref().map(|(address, ..)| address.clone())
     }
+
+    /// Whether a host has an address, but may be the machine of a leader that has just been killed.
+    fn may_let_go(&self) -> bool {
+        matches!(*self.0.lock(), Some((_, _, false)))
+    }
 }
 
 /// For how long the machine of a killed leader may keep its virtual IPs: their TTL, which Linux checks once a second.
 const ADDRESS_LINGERS: Duration = Duration::from_secs(2);
+/// The pause between two probes of such an address.
+const PROBE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Fails if another host has a virtual IP that the restored group would take. The group may be a drill, and the host the
 /// original's leader.
@@ -254,10 +271,14 @@ fn expect_free_addresses(
     own: &MemberConfig,
     holder: &AddressHolder,
 ) -> Result<(), String> {
+    let is_of_commands = |version: &Version| {
+        let owner = |config| version.owners.of(Document::Group, config);
+        version.config.as_ref().and_then(owner) == Some(Owner::Commands)
+    };
     let addresses = match kept {
         // An address in the members' files replaces one that came from files.
-        Some(version) if own.addresses.is_empty() || !version.writers.leave_to_files("addresses") => {
-            let effective = Effective::of(own, version.config.as_ref(), &version.writers, Part::Member);
+        Some(version) if own.addresses.is_empty() || is_of_commands(version) => {
+            let effective = Effective::of(own, version.config.as_ref(), &version.owners, Part::Member);
             effective
                 .map(|effective| effective.config.addresses)
                 .unwrap_or_default()

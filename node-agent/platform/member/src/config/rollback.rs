@@ -3,6 +3,7 @@
 
 use anyhow::ensure;
 use operator_api::admin::config::{ApplyConfig, EditConfig, Writer};
+use operator_api::config::Document;
 
 use crate::config::change::ChangeError;
 use crate::config::live::LiveConfig;
@@ -19,8 +20,8 @@ const REPORT_MS: u64 = 600_000;
 const HEALTH_PART: &str = "rollback";
 
 impl LiveConfig {
-    /// The condition of the version that an edit makes. During a trial, only the members' files may change options, so that
-    /// the revocation of a token need not wait.
+    /// The condition of the version that an edit makes. During a trial, only the members' files may change a document of
+    /// theirs, so that the revocation of a token need not wait.
     pub(super) fn rollback_after(
         &self,
         current: Rollback,
@@ -29,7 +30,7 @@ impl LiveConfig {
     ) -> anyhow::Result<Rollback> {
         if let Rollback::UnlessConfirmed { .. } = current {
             ensure!(
-                edit.writer == Writer::File,
+                edit.writer == Writer::File && !edit.take_over,
                 "an earlier change is being tried: run `quorate-agent config confirm` first, or wait for its rollback"
             );
             return Ok(current);
@@ -102,22 +103,19 @@ impl LiveConfig {
         Some((to + 1, at_ms.saturating_sub(self.node().wall_ms()) / 1000))
     }
 
-    /// The options that `version` rolls back unless it is confirmed. Files end the trial of no option that can lock clients out.
-    pub(super) fn tried_options(&self, version: &Version) -> Vec<String> {
-        let Rollback::UnlessConfirmed { to, .. } = version.rollback else {
-            return Vec::new();
-        };
-        let mut options = not_edited_since(&self.version(to + 1).unwrap_or_default(), version);
-        options.retain(|option| !PROBED_OPTIONS.contains(&option.as_str()));
-        options
-    }
-
     /// Whether `option` may be rolled back, in the version in force or in the one that is being put into force.
     pub fn is_tried(&self, option: &str) -> bool {
+        let is_tried_in = |version: &Version| match version.rollback {
+            Rollback::UnlessConfirmed { to, .. } => {
+                let tried = self.version(to + 1).unwrap_or_default();
+                not_changed_since(&tried, version)
+                    .iter()
+                    .any(|tried| tried == option)
+            }
+            _ => false,
+        };
         let newest = self.node().config().borrow().version();
-        let versions = [&*self.in_force().1, &self.version(newest).unwrap_or_default()]
-            .map(|version| self.tried_options(version));
-        versions.concat().iter().any(|tried| tried == option)
+        is_tried_in(&self.in_force().1) || is_tried_in(&self.version(newest).unwrap_or_default())
     }
 
     /// Notes whether clients are locked out now. A change that is made then is not blamed for it.
@@ -149,13 +147,20 @@ impl LiveConfig {
         comment.truncate(comment.floor_char_boundary(ApplyConfig::COMMENT_BYTES_MAX));
         let at_ms = self.node().wall_ms();
         let prepare = move |live: &Self, next: &mut Version| {
-            let (config, writers) = live.or_own_files(&live.version(to)?)?;
-            for option in &not_edited_since(&live.version(to + 1)?, next) {
-                if let Some(kept) = next.config.as_mut()
-                    && (is_whole || PROBED_OPTIONS.contains(&option.as_str()))
-                {
-                    kept.copy(option, &config);
-                    next.writers.copy(option, &writers);
+            let ((config, owners), tried) = (live.or_own_files(&live.version(to)?)?, live.version(to + 1)?);
+            let mut options = not_changed_since(&tried, next);
+            // A certificate is in no document, and stays.
+            options.retain(|option| {
+                Document::of(option).is_some() && (is_whole || PROBED_OPTIONS.contains(&option.as_str()))
+            });
+            if let Some(kept) = next.config.as_mut() {
+                options.iter().for_each(|option| kept.copy(option, &config));
+                for document in Document::ALL {
+                    // A takeover ends with the change for which it was made.
+                    let is_undone = !kept.changes(&config).iter().any(|option| document.has(option));
+                    if is_undone && options.iter().any(|option| document.has(option)) {
+                        next.owners.copy(document, &owners, &config);
+                    }
                 }
             }
             next.rollback = Rollback::Done { at_ms };
@@ -165,15 +170,10 @@ impl LiveConfig {
     }
 }
 
-/// The options that the version `tried` changed, and that `now` still has from that change. The newest edit wins, so a
-/// rollback leaves the others alone.
-fn not_edited_since(tried: &Version, now: &Version) -> Vec<String> {
-    let state = |version: &Version, option: &str| {
-        let value = version.config.as_ref().map(|config| config.only(option));
-        let is_probed = PROBED_OPTIONS.contains(&option);
-        (value, (!is_probed).then(|| version.writers.of(option)))
-    };
+/// The options that the version `tried` changed, and that `now` still has from that change.
+fn not_changed_since(tried: &Version, now: &Version) -> Vec<String> {
+    let value = |version: &Version, option: &str| version.config.as_ref().map(|config| config.only(option));
     let mut options = tried.changed.clone();
-    options.retain(|option| state(tried, option) == state(now, option));
+    options.retain(|option| value(tried, option) == value(now, option));
     options
 }

@@ -11,8 +11,8 @@ use operator_api::config::read_rules::ReadRules;
 use serde::{Deserialize, Serialize};
 
 use crate::config::effects::{READ_RULES, restricts_access};
+use crate::config::owners::Owners;
 use crate::config::revocations::Revoked;
-use crate::config::writers::Writers;
 
 /// The content of one version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,8 +24,8 @@ pub(super) struct Version {
     /// The options that differ from the version before.
     pub(super) changed: Vec<String>,
     /// Since log format 9, like the following fields.
-    #[serde(default)]
-    pub(super) writers: Writers,
+    #[serde(default, rename = "writers")]
+    pub(super) owners: Owners,
     #[serde(default)]
     pub(super) rollback: Rollback,
     #[serde(default)]
@@ -83,7 +83,7 @@ impl Version {
     /// Whether all backups and edge caches get this version. They can do without one that only repeats the members' files and
     /// protects nothing, so that they need neither the group's secret nor its options.
     pub(super) fn is_exported(&self) -> bool {
-        !self.writers.are_all_files() || self.restricts_access() || self.authority.is_some()
+        !self.owners.are_all_files() || self.restricts_access() || self.authority.is_some()
     }
 
     /// Whether it decides which file a name gives. An edge cache must then give the same.

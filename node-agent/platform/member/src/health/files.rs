@@ -5,33 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use operator_api::verdict::{Finding, Reason};
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Digests, Edit};
 use crate::health::Monitor;
 
-/// How a member's files differ from the group's configuration.
+/// What a member says about its own files.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FilesReport {
-    /// The votes of each edit.
-    whole_edits: Vec<Digests>,
-    /// All of them together. Only members of the previous release read it.
-    #[serde(skip_deserializing)]
-    edits: Digests,
-    /// See [`crate::config::Comparison::stale`].
-    pub stale: Digests,
-    overridden: Digests,
+    /// See [`crate::config::Comparison::votes`].
+    pub votes: Vec<String>,
     notices: Vec<String>,
-}
-
-impl FilesReport {
-    /// Whether the member's files ask for this edit too.
-    pub fn has(&self, edit: &Edit) -> bool {
-        let is_unedited =
-            |(option, digest)| self.stale.get(option).or(self.overridden.get(option)) == Some(digest);
-        self.whole_edits.contains(&edit.votes)
-            || Digests::from_iter(self.whole_edits.iter().flat_map(Clone::clone)) == edit.votes
-            || edit.is_revocation && edit.votes.iter().all(is_unedited)
-    }
 }
 
 impl Monitor {
@@ -45,18 +27,8 @@ impl Monitor {
     }
 
     pub(super) fn files_report(&self) -> FilesReport {
-        let files = self.0.observed.config.compared();
-        let found = &files.found;
-        let votes = found
-            .edits
-            .iter()
-            .filter(|edit| edit.held.is_none())
-            .map(|edit| edit.votes.clone());
         FilesReport {
-            whole_edits: votes.clone().collect(),
-            edits: votes.flatten().collect(),
-            stale: found.stale.clone(),
-            overridden: found.overridden.clone(),
+            votes: self.0.observed.config.compared().found.votes.clone(),
             notices: self.0.recent.lock().notices.clone(),
         }
     }

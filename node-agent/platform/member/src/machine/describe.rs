@@ -73,6 +73,7 @@ pub(super) fn write(config: &MemberConfig, members: Vec<MemberAddress>) {
             .as_ref()
             .and_then(|file| std::path::absolute(file).ok())
             .unwrap_or_default(),
+        own: Some(config.name.clone()),
         writer: None,
     };
     if let Err(error) = description.write(&config.data_dir) {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_client::{AdminClient, ClientError};
-use operator_api::admin::config::{EditConfig, Writer};
+use operator_api::admin::config::{EditConfig, FilesRequest, Writer};
 use operator_api::config::Deployment;
 use replication::ConfigError;
 use tokio::time::{Instant, sleep};
 
-use crate::config::{ChangeError, LiveConfig};
+use crate::config::{ChangeError, Difference, LiveConfig, Step};
 use crate::health::Monitor;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -26,7 +26,6 @@ const START_WAIT: Duration = Duration::from_secs(5);
 
 const HEALTH_PART: &str = "edited files";
 const ADDRESSES_HEALTH_PART: &str = "virtual IP that differs";
-const OR_APPLY: &str = ", or run `quorate-agent config apply` with the file";
 
 /// Why the files are not in force, by how long that may last without an alarm.
 type Problems = BTreeMap<Duration, Vec<String>>;
@@ -50,7 +49,18 @@ async fn write_files(live: &LiveConfig, monitor: &Monitor) {
         } else if unready_at.elapsed() >= START_WAIT {
             live.stop_awaiting_edits();
         }
-        let mut problems = submit_edits(live, monitor, is_local).await;
+        let mut problems = Problems::new();
+        let steps = submit_differences(live, monitor, FilesRequest::default()).await;
+        let is_invalid = steps.iter().any(|step| matches!(step, Step::Invalid(_)));
+        for step in steps {
+            let (patience, text) = match step {
+                Step::None | Step::Submit => continue,
+                Step::Refuse(text) | Step::Invalid(text) => (Duration::ZERO, text),
+                Step::Wait(text) => (ROLLOUT, text),
+                Step::Note(text) => (Duration::MAX, text),
+            };
+            problems.entry(patience).or_default().push(text);
+        }
         let unstored = store_first(live, monitor, is_local).await;
         for why in unstored.into_iter().chain(report_differences(live, monitor)) {
             problems.entry(GRACE).or_default().push(why);
@@ -68,6 +78,9 @@ async fn write_files(live: &LiveConfig, monitor: &Monitor) {
         match alarms.is_empty() {
             true => live.node().health().well(HEALTH_PART),
             false => live.node().health().trouble(HEALTH_PART, alarms.join("; ")),
+        }
+        if is_invalid {
+            sleep(RETRY_AFTER).await;
         }
     }
 }
@@ -111,92 +124,60 @@ fn report_differences(live: &LiveConfig, monitor: &Monitor) -> Option<String> {
         .map(|(option, names)| format!("{option} (from {})", names.join(", ")));
     let described = described.reduce(|all, next| format!("{all} and {next}"))?;
     Some(format!(
-        "this machine's files differ in {described}, so a failover would change the service: make them equal and reload{OR_APPLY}"
+        "this machine's files differ in {described}, so a failover would change the service: make them equal and reload"
     ))
 }
 
-/// Submits the edits of this member's files that have a majority.
-async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> Problems {
-    let (files, mut problems) = (live.compared(), Problems::new());
-    for edit in &files.found.edits {
-        let tally = monitor.tally(|_, other| other.has(edit));
-        let (patience, why) = match &edit.held {
-            Some(why) => (GRACE, why.clone()),
-            None if is_local || edit.votes.is_empty() || tally.is_majority(edit.is_urgent) => {
-                match submit(live, live.request_for(&files, edit)).await {
-                    Some(why) => (GRACE, why),
-                    None => continue,
-                }
-            }
-            None => (
-                ROLLOUT,
-                format!("make the same edit on most members and reload them{OR_APPLY}"),
-            ),
-        };
-        let options = Vec::from_iter(edit.options.iter().cloned()).join(", ");
-        problems
-            .entry(patience)
-            .or_default()
-            .push(format!("this machine's edit of {options} is not in force: {why}"));
+/// Submits the differences that are due, and returns what stands in the way of the others. A submitted one waits until this
+/// member has the new version.
+pub(super) async fn submit_differences(
+    live: &LiveConfig,
+    monitor: &Monitor,
+    asked: FilesRequest,
+) -> Vec<Step> {
+    let (files, mut steps) = (live.compared(), Vec::new());
+    for difference in &files.found.differences {
+        let tally = monitor.tally(|_, other| difference.vote.iter().all(|vote| other.votes.contains(vote)));
+        steps.push(match difference.step(tally, asked) {
+            Step::Submit => submit(live, live.request_for(&files, difference), difference).await,
+            step => step,
+        });
     }
-    let stale = files.found.stale.iter().map(|(option, digest)| {
-        // If most members are stale, no edit is on its way: a rollback or a restore has overruled the files.
-        let tally = monitor.tally(|_, other| other.stale.get(option) == Some(digest));
-        (if tally.is_majority(false) { GRACE } else { ROLLOUT }, option)
-    });
-    let mut differing = Problems::new();
-    for (patience, option) in stale.chain(
-        files
-            .found
-            .overridden
-            .keys()
-            .map(|option| (Duration::MAX, option)),
-    ) {
-        differing.entry(patience).or_default().push(option.clone());
-    }
-    for (patience, options) in differing {
-        // Applying a file keeps the options that it omits and that a command has set.
-        let or_apply = if patience == Duration::MAX { "" } else { OR_APPLY };
-        problems.entry(patience).or_default().push(format!(
-            "this machine's files have another {} than the group: update them from `quorate-agent config show`{or_apply}",
-            options.join(", ")
-        ));
-    }
-    problems
+    steps
 }
 
-/// Returns why the leader has not committed the edit.
-async fn submit(live: &LiveConfig, edit: EditConfig) -> Option<String> {
+async fn submit(live: &LiveConfig, edit: EditConfig, difference: &Difference) -> Step {
     let status = live.node().status();
-    let Some(leader) = status
+    let leader = status
         .members
         .iter()
-        .find(|member| Some(member.id) == status.leader)
-    else {
-        return Some("the group has no leader".to_owned());
-    };
-    let (is_invalid, why) = if status.leader == status.node_id {
-        let error = live.edit(edit).await.err()?;
-        (
-            matches!(
+        .find(|member| Some(member.id) == status.leader);
+    let failure = match leader {
+        None => Some((false, "the group has no leader".to_owned())),
+        Some(_) if status.leader == status.node_id => live.edit(edit).await.err().map(|error| {
+            let is_invalid = matches!(
                 error,
                 ChangeError::Invalid(_) | ChangeError::Log(ConfigError::TooLarge(_))
-            ),
-            error.to_string(),
-        )
-    } else {
-        let client = AdminClient::new(&leader.admin_address, live.keys().token());
-        let error = client.edit_config(&edit).await.err()?;
-        (
-            matches!(&error, ClientError::Refused { status, .. } if status.is_client_error() && *status != 409),
-            error.to_string(),
-        )
+            );
+            (is_invalid, error.to_string())
+        }),
+        Some(leader) => {
+            let client = AdminClient::new(&leader.admin_address, live.keys().token());
+            client.edit_config(&edit).await.err().map(|error| {
+                let is_invalid =
+                    matches!(&error, ClientError::Refused { status, .. } if status.is_client_error() && *status != 409);
+                (is_invalid, error.to_string())
+            })
+        }
     };
-    if is_invalid {
-        live.stop_awaiting_edits();
-        sleep(RETRY_AFTER).await;
+    match failure {
+        None => Step::Submit,
+        Some((false, why)) => Step::Wait(difference.not_in_force(&why)),
+        Some((true, why)) => {
+            live.stop_awaiting_edits();
+            Step::Invalid(difference.not_in_force(&why))
+        }
     }
-    Some(why)
 }
 
 async fn roll_back(live: &LiveConfig, monitor: &Monitor) {

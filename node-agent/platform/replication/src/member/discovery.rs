@@ -26,7 +26,7 @@ const SIGHTINGS_MAX: usize = 64;
 
 /// The state of a member that was started with seeds.
 pub(crate) struct SeedDiscovery {
-    pub(crate) seeds: Seeds,
+    pub(crate) seeds: Mutex<Seeds>,
     /// Why the member is in no group yet.
     waiting: Mutex<Option<String>>,
     pub(crate) sightings: Sightings,
@@ -35,10 +35,14 @@ pub(crate) struct SeedDiscovery {
 impl SeedDiscovery {
     pub(crate) fn new(seeds: Seeds) -> Self {
         Self {
-            seeds,
+            seeds: Mutex::new(seeds),
             waiting: Mutex::new(None),
             sightings: Sightings::new(),
         }
+    }
+
+    pub(crate) fn seeds(&self) -> Seeds {
+        self.seeds.lock().clone()
     }
 
     /// The alarm about finding a group. If `group` is `None`, it says why this member has not joined one yet. Otherwise

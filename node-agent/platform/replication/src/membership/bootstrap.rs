@@ -82,8 +82,8 @@ pub(crate) async fn find_group(member: &Arc<Member>, seeds: Seeds) {
 /// Introduces this member to its seeds; `None` if it has none.
 pub(crate) async fn survey(member: &Member) -> Option<SeedSurvey> {
     let bootstrap = member.bootstrap.get()?;
-    let own = introduction(member, &bootstrap.seeds);
-    let mut answers = introduce(member, &own, bootstrap.seeds.addresses().to_vec()).await;
+    let own = introduction(member, &bootstrap.seeds());
+    let mut answers = introduce(member, &own, own.seeds.clone()).await;
     let is_member = |answer: &Result<Introduction, String>| {
         let answer = answer.as_ref();
         answer.is_ok_and(|other| !other.group.is_empty() && other.service == own.service)
@@ -222,7 +222,7 @@ async fn is_removed(member: &Member, Identity { group_id, node_id }: Identity) -
     let seeds = member
         .bootstrap
         .get()
-        .map_or(&[][..], |bootstrap| bootstrap.seeds.addresses());
+        .map_or_else(Vec::new, |bootstrap| bootstrap.seeds().addresses().to_vec());
     // Ask the known members as well as the seeds, because all seeds may have been replaced by other machines.
     let members = member.running().map(Running::peer_addresses).unwrap_or_default();
     let mut others: BTreeSet<&String> = seeds.iter().chain(&members).collect();

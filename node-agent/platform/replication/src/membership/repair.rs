@@ -180,7 +180,7 @@ async fn ask(member: &Member, remains: &Arc<Remains>, is_merging: bool) -> (Surv
     let mut asked = BTreeSet::from([member.options.peer_advertise.clone()]);
     let mut seeds = Vec::new();
     if let Some(discovery) = member.bootstrap.get() {
-        seeds.extend_from_slice(discovery.seeds.addresses());
+        seeds.extend_from_slice(discovery.seeds().addresses());
         seeds.extend(discovery.sightings.recent().into_keys());
     }
     loop {

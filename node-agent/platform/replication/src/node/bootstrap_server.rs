@@ -75,11 +75,11 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
         {
             bootstrap.sightings.note(group, caller.peer_address);
         }
-        Ok(Response::new(introduction(&self.member, &bootstrap.seeds)))
+        Ok(Response::new(introduction(&self.member, &bootstrap.seeds())))
     }
 
     async fn prepare(&self, request: Request<proto::Founding>) -> Result<Response<proto::Empty>, Status> {
-        let seeds = &self.bootstrap()?.seeds;
+        let seeds = self.bootstrap()?.seeds();
         let plan = BootstrapPlan::try_from(request.into_inner())
             .map_err(|error| Status::invalid_argument(format!("invalid group UUID: {error}")))?;
         let is_ours = plan.node_id(&self.member.own_node()).is_some();

@@ -208,11 +208,11 @@ async fn forbid_nicks(leader: &Leader, found: &mut Found, is_dry_run: bool) -> a
         .options
         .insert(FORBIDDEN_NICKS.to_owned(), nicks.into());
     let edit = &edit;
-    if let Some(refusal) = refusal(
-        leader
-            .ask(|client, _| async move { client.edit_config(edit).await })
-            .await,
-    )? {
+    let edited = leader
+        .ask(|client, _| async move { client.edit_config(edit).await })
+        .await;
+    let foreseen = edited.as_ref().ok().and_then(|edited| edited.refusal.clone());
+    if let Some(refusal) = refusal(edited)?.or(foreseen) {
         let nicks = new.join(", ");
         found.skipped.push(format!(
             "deny_nick: add {nicks} to forbiddenNicks yourself: {refusal}"

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use adc_core::state::OwnCertificate;
 use adc_core::vault::Vault;
-use data_encoding::BASE32_NOPAD;
 use net::front::Certificate;
 use replication::Health;
 use rustls::ServerConfig;
@@ -63,8 +62,7 @@ impl Tls {
     /// The certificate's fingerprint as `SHA256/...`, the form that clients use in `?kp=` (ADC-EXT, KEYP).
     #[must_use]
     pub fn keyprint(&self) -> String {
-        let digest = ring::digest::digest(&ring::digest::SHA256, &self.0.own());
-        format!("SHA256/{}", BASE32_NOPAD.encode(digest.as_ref()))
+        base::pem::keyprint(&self.0.own())
     }
 
     /// The settings for a new connection.
