@@ -328,6 +328,9 @@ pub struct Away {
 pub struct Initialize {
     /// A fresh UUID that permanently identifies the group.
     pub group_id: String,
+    /// How many members the group is going to have. A restored one takes no write until most of them have its state.
+    #[serde(default)]
+    pub members: usize,
 }
 
 /// `POST /v1/membership/add-learner`, to the leader: admits a member that has an empty disk.

@@ -42,6 +42,8 @@ pub enum Step {
     Initialize {
         /// The member's name.
         member: String,
+        /// The number of wanted members.
+        members: usize,
     },
     /// Record durably that the group exists, by writing [`Initialization::Done`].
     RecordInitialized {
@@ -104,7 +106,7 @@ impl Step {
     #[must_use]
     pub fn recipient(&self) -> Option<&str> {
         match self {
-            Self::Initialize { member } | Self::Join { member, .. } => Some(member),
+            Self::Initialize { member, .. } | Self::Join { member, .. } => Some(member),
             Self::AddLearner { leader, .. }
             | Self::Promote { leader, .. }
             | Self::Remove { leader, .. }
@@ -136,7 +138,7 @@ pub fn plan(observed: &Observed, wanted: &[WantedMember]) -> Step {
         return stuck;
     }
     match &observed.initialization {
-        Initialization::Never | Initialization::Asked { .. } => bootstrap(observed, first),
+        Initialization::Never | Initialization::Asked { .. } => bootstrap(observed, first, wanted.len()),
         Initialization::Done { .. } => match Group::of(observed, wanted) {
             Some(group) => group.next(),
             None => leaderless(observed, wanted),
@@ -200,7 +202,7 @@ fn is_bootstrapped_as(group_id: &str, asked: &str) -> bool {
 }
 
 /// The next step while the bootstrap marker does not yet record that the group exists.
-fn bootstrap(observed: &Observed, first: &WantedMember) -> Step {
+fn bootstrap(observed: &Observed, first: &WantedMember, members: usize) -> Step {
     // A member that has an identity proves that the group exists, even if the bootstrap marker does not record that.
     if let Some(group_id) = answered(observed).find_map(group_of) {
         return Step::RecordInitialized {
@@ -224,6 +226,7 @@ fn bootstrap(observed: &Observed, first: &WantedMember) -> Step {
     if observed.answers.get(member).is_some_and(Option::is_some) {
         Step::Initialize {
             member: member.clone(),
+            members,
         }
     } else {
         Step::Wait {

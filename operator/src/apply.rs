@@ -511,7 +511,7 @@ impl ActionExecutor<'_> {
                 *self.secret = record(self.client, self.group, self.secret, done).await?;
                 return Ok(());
             }
-            Step::Initialize { member } if self.secret.initialization == Initialization::Never => {
+            Step::Initialize { member, .. } if self.secret.initialization == Initialization::Never => {
                 let asked = Initialization::Asked {
                     group_id: uuid::Uuid::new_v4().to_string(),
                     member: member.clone(),

@@ -436,7 +436,7 @@ fn membership_progress(group: &Validated, observed: &Observed, step: &Step) -> P
             Progress::Moving("Starting", why.clone())
         }
         Step::Wait { why } => Progress::Moving("Waiting", why.clone()),
-        Step::Initialize { member } => {
+        Step::Initialize { member, .. } => {
             Progress::Moving("Initializing", format!("{member} bootstraps the group"))
         }
         Step::RecordInitialized { .. } => Progress::Moving("Initializing", "the group exists".to_owned()),

@@ -19,9 +19,9 @@ impl AdminClient {
     pub async fn execute(&self, step: &Step, group_id: &str) -> Result<Option<Offer>, ClientError> {
         let node = |id: &u64| MemberRef { node_id: Some(*id) };
         match step {
-            Step::Initialize { .. } => {
+            &Step::Initialize { members, .. } => {
                 let group_id = group_id.to_owned();
-                self.initialize(&Initialize { group_id }).await?;
+                self.initialize(&Initialize { group_id, members }).await?;
             }
             Step::AddLearner { member, .. } => {
                 let body = AddLearner {

@@ -145,7 +145,7 @@ fn short(step: &Step) -> String {
     match step {
         Step::Wait { why } => format!("wait: {why}"),
         Step::Stuck { why } => format!("stuck: {why}"),
-        Step::Initialize { member } => format!("initialize {member}"),
+        Step::Initialize { member, .. } => format!("initialize {member}"),
         Step::RecordInitialized { group_id } => format!("record {group_id}"),
         Step::AddLearner { leader, member } => format!("{leader}: add {}", member.name),
         Step::Join { member, identity } => format!("join {member} as {}", identity.node_id),
@@ -553,7 +553,7 @@ impl World {
     fn perform(&mut self, step: &Step, fate: Fate) {
         let arrives = fate != Fate::LostOnTheWay;
         match step {
-            Step::Initialize { member } => self.bootstrap(member, arrives),
+            Step::Initialize { member, .. } => self.bootstrap(member, arrives),
             Step::RecordInitialized { .. } => self.mark = Some((true, String::new())),
             Step::AddLearner { member, .. } if arrives => {
                 self.index += 1;

@@ -180,7 +180,7 @@ impl World {
             Action::Replace { pod, uid, .. } => format!("replace {pod} ({uid})"),
             Action::Reset { pod, uid } => format!("reset {pod} ({uid})"),
             Action::Membership(step) => match step {
-                Step::Initialize { member } => format!("initialize {member}"),
+                Step::Initialize { member, .. } => format!("initialize {member}"),
                 Step::RecordInitialized { group_id } => format!("record {group_id}"),
                 Step::AddLearner { leader, member } => format!("add {} at {leader}", member.name),
                 Step::Join { member, identity } => format!("join {member} as {}", identity.node_id),

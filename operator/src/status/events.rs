@@ -46,7 +46,7 @@ pub(crate) fn of_action(action: &Action, observed: &Observed, moment: Option<&st
             format!("{pod} restarts with an empty disk: its node id was removed from the group"),
         ),
         Action::Membership(step) => match step {
-            Step::Initialize { member } => match moment {
+            Step::Initialize { member, .. } => match moment {
                 None => ("FoundingGroup", format!("{member} bootstraps the group")),
                 Some(moment) => {
                     let note = format!(

@@ -42,7 +42,7 @@ impl Invocation for Command {
         match *self {
             Self::Run(args) => Job::with_code(member::run::run(args)),
             Self::Local(args) => Job::of(crate::local::run(args)),
-            Self::Restore(args) => Job::of(crate::local::restore::command::run(args)),
+            Self::Restore(args) => Job::with_code(crate::local::restore::command::run(args)),
             Self::Status(args) => Job::with_code(crate::status::run(args)),
             Self::Login(args) => Job::of(crate::login::run(args)),
             Self::Config(args) => Job::with_code(crate::config::run(args, member::service::check)),

@@ -21,9 +21,12 @@ const FOLDER: &str = "restore";
 const RECORD: &str = "restore.json";
 
 /// What the command has put into a data directory.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Staged {
+    /// See [`backup::describe`].
+    #[serde(default)]
+    pub backup: String,
     /// The backup and the selected moment, in words; `None` for a single file.
     pub source: Option<String>,
     /// See [`backup::archive_id`]; `None` for a single file.
@@ -79,13 +82,26 @@ pub struct Staging {
 }
 
 impl Staging {
-    /// Locks the directory. Fails if a member runs there, or has data there.
-    pub fn begin(data_dir: &Path) -> anyhow::Result<Self> {
+    /// What an earlier command has left in the directory. Fails if a restore would overwrite anything else there.
+    pub fn inspect(data_dir: &Path) -> anyhow::Result<Option<Staged>> {
         ensure!(
             !replication::has_trace_of_group(data_dir),
             "{} has the data of a group, which a restore never overwrites: move it away on all members first",
             data_dir.display()
         );
+        let folder = data_dir.join(FOLDER);
+        let record = StateFile::<Option<Staged>>::new(&folder, RECORD).read()?;
+        ensure!(
+            record.is_some() || !fs::read_dir(&folder).is_ok_and(|mut entries| entries.next().is_some()),
+            "{} has other files, and the member would remove them after the restore: move them elsewhere",
+            folder.display()
+        );
+        Ok(record.flatten())
+    }
+
+    /// Locks the directory. Fails if a member runs there, or if [`Self::inspect`] does.
+    pub fn begin(data_dir: &Path) -> anyhow::Result<Self> {
+        Self::inspect(data_dir)?;
         let absolute = std::path::absolute(data_dir)?;
         let nearest = absolute.ancestors().find_map(|dir| fs::metadata(dir).ok());
         let owner = nearest

@@ -20,7 +20,7 @@ pub(crate) mod status;
 pub(crate) mod succession;
 pub(crate) mod take_backup;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -99,6 +99,8 @@ pub(crate) struct Member {
     pub(crate) edge_caches: EdgeCacheRegistry,
     /// Distinguishes this process from all others, including one that runs on a clone of its data directory.
     pub(crate) process_id: Uuid,
+    /// How many members must have the state that this one has restored, before it proposes a command. 0 once they have it.
+    pub(crate) awaited_copies: AtomicUsize,
     pub(crate) running: OnceLock<Running>,
     pub(crate) runtime: Handle,
     pub(crate) platform: Platform,
@@ -251,6 +253,7 @@ impl Member {
             bootstrap: OnceLock::new(),
             edge_caches: EdgeCacheRegistry::default(),
             process_id: Uuid::new_v4(),
+            awaited_copies: AtomicUsize::new(0),
             running: OnceLock::new(),
             runtime,
             platform: Platform::current(),

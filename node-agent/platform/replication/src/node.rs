@@ -157,6 +157,16 @@ impl Node {
         Box::pin(Box::pin(initialize(&self.member, group_id)))
     }
 
+    /// Says how many members the group of [`Self::initialize`] is going to have. If it is restored, this member takes no
+    /// command until a majority of that many has the restored state.
+    pub fn expect_members(&self, count: usize) {
+        if self.member.running().is_none() {
+            self.member
+                .awaited_copies
+                .store(count / 2 + 1, std::sync::atomic::Ordering::Relaxed);
+        }
+    }
+
     /// Sets how to fetch the backup that the options name for a restore. Call it before the group is bootstrapped. Only
     /// the first call has an effect.
     pub fn fetch_backup_with(&self, source: Arc<dyn BackupSource>) {

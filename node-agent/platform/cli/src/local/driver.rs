@@ -306,7 +306,7 @@ impl Driver {
                 });
                 return Ok(());
             }
-            Step::Initialize { member } if self.initialization == Initialization::Never => {
+            Step::Initialize { member, .. } if self.initialization == Initialization::Never => {
                 self.record(Initialization::Asked {
                     group_id: uuid::Uuid::new_v4().to_string(),
                     member: member.clone(),

@@ -6,6 +6,7 @@ mod into;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use backup::{BackupSelection, Exceptions, Purpose, Selection};
@@ -32,7 +33,8 @@ pub struct RestoreArgs {
     archived: BackupSelection,
     #[command(flatten)]
     exceptions: Exceptions,
-    /// Only verify the whole backup, including all files of a TFTP group, and describe it.
+    /// Only verify the whole backup, including all files of a TFTP group, and describe it. With --into, exit with 3 if
+    /// the data directory would change.
     #[arg(long, help_heading = VERIFY_HEADING)]
     check: bool,
     /// Test the restore: bootstrap a temporary group from the backup, wait until it serves, and remove it.
@@ -48,16 +50,12 @@ pub struct RestoreArgs {
 
 const VERIFY_HEADING: &str = "Verify instead of restoring";
 
-/// Runs the command. Without `--into`, `--check` or `--trial`, the restored group runs until Ctrl-C.
-pub async fn run(args: RestoreArgs) -> anyhow::Result<()> {
-    run_with(args, None, &|_| Ok(())).await
-}
-
 /// A further test of a backup, for `--check` and `--trial`.
 pub type Verify<'a> = &'a (dyn Fn(&Backup) -> anyhow::Result<()> + Sync);
 
-/// Like [`run`], with a further key for an encrypted backup, and a further test.
-pub async fn run_with(args: RestoreArgs, key: Option<String>, verify: Verify<'_>) -> anyhow::Result<()> {
+/// Runs the command, with a further `key` for an encrypted backup. Without `--into`, `--check` or `--trial`, the restored group
+/// runs until Ctrl-C.
+async fn run_with(args: RestoreArgs, key: Option<String>, verify: Verify<'_>) -> anyhow::Result<ExitCode> {
     let mut keys = crate::backup::reading_keys(None).await;
     keys.0.extend(key);
     if let Some(data_dir) = &args.into.data_dir {
@@ -65,7 +63,9 @@ pub async fn run_with(args: RestoreArgs, key: Option<String>, verify: Verify<'_>
     }
     if let Some(file) = args.plain_file().map(PathBuf::from) {
         let backup = load_plain(&file).await?;
-        return restore_from(args, backup, file, verify).await;
+        return restore_from(args, backup, file, verify)
+            .await
+            .map(|()| ExitCode::SUCCESS);
     }
     // Download below --dir: a TFTP group's files may be large, and that disk must have room for them anyway.
     // The folder is removed afterwards, so its name must be a new one.
@@ -77,7 +77,7 @@ pub async fn run_with(args: RestoreArgs, key: Option<String>, verify: Verify<'_>
         restore_from(args, backup::load(&file)?, file, verify).await
     };
     let outcome = outcome.await;
-    directory.remove().and(outcome)
+    directory.remove().and(outcome).map(|()| ExitCode::SUCCESS)
 }
 
 /// Reads a file that needs no conversion, and verifies the content beside it.

@@ -52,6 +52,7 @@ async fn serve(client: &AdminClient, member: &mut Child) -> anyhow::Result<()> {
     let give_up = Instant::now() + TRIAL_MAX;
     let group = Initialize {
         group_id: uuid::Uuid::new_v4().to_string(),
+        members: 1,
     };
     let mut is_bootstrapped = false;
     loop {

@@ -25,6 +25,9 @@ async fn initialize(Call { admin, .. }: Call, body: Initialize) -> Outcome<Ident
     let group_id = group_id(&body.group_id)?;
     admin.expect_sent_backup()?;
     admin.fetch_archived_backup().await?;
+    if let Some(live) = &admin.config {
+        live.node().expect_members(body.members);
+    }
     let identity = take(admin.control.initialize(group_id)).await?;
     admin.forget_sent_backup();
     Ok(shown(&identity))

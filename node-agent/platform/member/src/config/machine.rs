@@ -140,6 +140,17 @@ pub struct Options {
     data_dir: Option<PathBuf>,
 }
 
+impl Options {
+    /// Only another data directory.
+    #[must_use]
+    pub fn in_dir(data_dir: &Path) -> Self {
+        Self {
+            data_dir: Some(data_dir.to_owned()),
+            ..Self::default()
+        }
+    }
+}
+
 /// The seed addresses and related settings with which a member outside Kubernetes finds its group.
 pub struct Machine {
     /// The machines that bootstrap the group.

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::blocking;
+use openraft::async_runtime::WatchReceiver as _;
 use tracing::info;
 use uuid::Uuid;
 
@@ -16,6 +18,7 @@ use crate::contract::state::Frozen;
 use crate::edge::identity::is_cache;
 use crate::member::Member;
 use crate::membership::join::become_member;
+use crate::raft::running::Running;
 use crate::raft::state_machine::Machine;
 use crate::storage::backup::{Backup, BackupHook, Fetched, RestoreFrom};
 use crate::storage::data_dir::StoredIdentity;
@@ -37,6 +40,7 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
             .begin(member, node_id, BTreeMap::from([(node_id, member.own_node())]))
             .await;
     }
+    member.awaited_copies.store(0, Ordering::Relaxed);
     begin(
         member,
         Identity {
@@ -46,6 +50,28 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
         None,
     )
     .await
+}
+
+/// Resolves once enough members have the state that this one has restored, or it does not lead. Learners count, because
+/// they may need a command of their service before they can be promoted.
+pub(crate) async fn await_copies(member: &Member, running: &Running) {
+    let awaited = member.awaited_copies.load(Ordering::Relaxed);
+    if awaited == 0 {
+        return;
+    }
+    let mut metrics = running.raft.metrics();
+    loop {
+        let copies = metrics
+            .borrow_and_update()
+            .replication
+            .as_ref()
+            .map(|all| all.values().flatten().count());
+        match copies {
+            Some(copies) if copies >= awaited => return member.awaited_copies.store(0, Ordering::Relaxed),
+            Some(_) if metrics.changed().await.is_ok() => {}
+            _ => return,
+        }
+    }
 }
 
 async fn begin(

@@ -108,6 +108,7 @@ impl<S: State> Replica<S> {
             "a command of {} bytes",
             command.len()
         );
+        crate::membership::initialize::await_copies(&self.member, running).await;
         self.member.settle_clock(running);
         let stamp = self.member.clock(|clock, now| clock.stamp(now, latest_ms));
         let proposal = codec::command_proposal(stamp, &command);

@@ -125,6 +125,8 @@ struct Inner {
     open_files: Mutex<Vec<(BlobKey, Arc<File>)>>,
     /// Serializes netascii conversions, so that a thousand clients that request one file cause a single conversion.
     deriving: Arc<tokio::sync::Mutex<()>>,
+    /// Whether it holds restored content that a majority may still lack.
+    is_only_copy: tokio::sync::Mutex<bool>,
 }
 
 type Loading = Shared<BoxFuture<'static, Result<Bytes, ContentError>>>;
@@ -140,6 +142,11 @@ impl BlobKey {
 }
 
 impl ContentStore {
+    /// Whether this store holds restored content that a majority may still lack. Hold the lock while that is replicated.
+    pub(crate) async fn is_only_copy(&self) -> tokio::sync::MutexGuard<'_, bool> {
+        self.inner.is_only_copy.lock().await
+    }
+
     /// Opens the store in `dir`, creating the directory if needed. Deletes the temporary files of earlier runs and
     /// indexes the existing content. Only one process may have a store open.
     ///
@@ -162,6 +169,7 @@ impl ContentStore {
                 loading: Mutex::default(),
                 open_files: Mutex::default(),
                 deriving: Arc::default(),
+                is_only_copy: tokio::sync::Mutex::default(),
             };
             Ok(Self {
                 inner: Arc::new(inner),

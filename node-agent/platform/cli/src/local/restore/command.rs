@@ -23,7 +23,7 @@ pub struct Args {
 }
 
 /// Restores the backup, or only verifies it.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub async fn run(args: Args) -> anyhow::Result<std::process::ExitCode> {
     let secret = args.secret_file.as_deref().map(Secret::read).transpose()?;
     let is_whole = |newest: &&ConfigVersion| keys::has_config(&newest.bytes);
     let verify = |backup: &Backup| match (backup.state.config().newest().filter(is_whole), &secret) {

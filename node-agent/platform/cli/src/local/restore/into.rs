@@ -1,21 +1,23 @@
 //! `quorate-agent restore --into`: prepares the data directory from which a group on machines is restored.
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 use member::config::machine::{self, Machine};
 use member::staging::{Staged, Staging, backup_file};
+use operator_api::admin::Difference;
 use operator_api::config::GroupKeys;
 
 use super::{RestoreArgs, Verify};
-use crate::output;
+use crate::change::Changes;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Args {
     /// Put the backup into this empty data directory of one seed, such as /var/lib/quorate/kv. Then start all members as usual.
-    #[arg(long = "into", value_name = "DATA_DIR", conflicts_with_all = ["check", "trial", "dir"])]
+    /// With --json, it prints `changed` and `changes`.
+    #[arg(long = "into", value_name = "DATA_DIR", conflicts_with_all = ["trial", "dir"])]
     pub(super) data_dir: Option<PathBuf>,
     /// That member's configuration file. It supplies the secret, and the command verifies that the member can restore the backup.
     #[arg(long, value_name = "FILE", requires = "data_dir")]
@@ -30,9 +32,9 @@ pub(super) async fn run(
     data_dir: &Path,
     mut keys: GroupKeys,
     verify: Verify<'_>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<ExitCode> {
     let read = |file: &PathBuf| machine::read(None, Some(file), &machine::Options::default());
-    let (own, machine) = args.into.config.as_ref().map(read).transpose()?.unzip();
+    let (mut own, machine) = args.into.config.as_ref().map(read).transpose()?.unzip();
     let secret = machine.flatten().as_ref().map(Machine::secret);
     keys.0
         .extend(secret.as_ref().map(keys::secret::Secret::backup_key));
@@ -51,8 +53,24 @@ pub(super) async fn run(
             .and_then(|own| Some(own.continuous_backup.clone()?.archive));
         selection.set_group_keys(&keys);
     }
-    let (staging, file) = (Staging::begin(data_dir)?, backup_file(data_dir));
-    let staged = Staged {
+    let before = Staging::inspect(data_dir)?;
+    let (staging, scratch) = match args.check {
+        true => (None, Some(crate::backup::scratch()?)),
+        false => (Some(Staging::begin(data_dir)?), None),
+    };
+    if let Some((scratch, file)) = scratch
+        .as_ref()
+        .zip(args.into.config.as_ref())
+        .filter(|_| secret.is_some())
+    {
+        // The keys that the secret gives are written into the data directory, which a check must leave alone.
+        own = Some(machine::read(None, Some(file), &machine::Options::in_dir(scratch.path()))?.0);
+    }
+    let file = scratch
+        .as_ref()
+        .map_or_else(|| backup_file(data_dir), |dir| dir.path().join("backup"));
+    let mut staged = Staged {
+        backup: String::new(),
         archive: selection
             .as_ref()
             .map(|selection| backup::archive_id(&selection.from.archive)),
@@ -74,10 +92,14 @@ pub(super) async fn run(
         None if staged.without_config => {}
         None => verify(&backup)?,
     }
-    staging.finish(&staged)?;
-    writeln!(output::stdout(), "{}", backup::describe(&backup.header))?;
-    Ok(writeln!(
-        output::stdout(),
-        "start all members now, the others with empty data directories"
-    )?)
+    staged.backup = backup::describe(&backup.header);
+    staging.map_or(Ok(()), |staging| staging.finish(&staged))?;
+    let changes = Changes::new(args.check, args.local.json);
+    if before.as_ref() != Some(&staged) {
+        let (of, from) = (data_dir.display().to_string(), before.map(|before| before.backup));
+        changes.note([Difference::new(&of, "backup", from, Some(staged.backup.clone()))]);
+    }
+    changes.say(staged.backup)?;
+    changes.say("start all members now, the others with empty data directories")?;
+    changes.finish()
 }

@@ -8,7 +8,7 @@ use futures::stream::{self, FuturesUnordered};
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use replication::{Leadership, NodeId, ProposeError};
-use tftp_core::state::{ContentHash, NewFile};
+use tftp_core::state::{ContentHash, NewFile, TftpState};
 use tokio::time::{sleep, timeout};
 
 use super::{FilesOf, Group, PutError, pins};
@@ -96,7 +96,25 @@ impl<G: Group> FilesOf<G> {
     /// Like [`Self::replicate`] for all `files`. That can take longer than the grace period, so the members are
     /// regularly asked to keep the content that they have received so far.
     pub(super) async fn replicate_all(&self, files: &[NewFile]) -> Result<(), PutError> {
-        let by_size: BTreeSet<_> = files.iter().map(|file| (file.size, file.content)).collect();
+        self.replicate_by_size(files.iter().map(|file| (file.size, file.content)).collect())
+            .await
+    }
+
+    /// Returns once a majority has the content that this member has restored, so that no change is acknowledged before.
+    pub(super) async fn replicate_restored(&self) -> Result<(), ProposeError> {
+        let mut is_only_copy = self.inner.store.is_only_copy().await;
+        if *is_only_copy {
+            let by_size = |state: &TftpState| state.referenced().map(|(hash, size)| (size, hash)).collect();
+            match self.replicate_by_size(self.inner.group.local(by_size)).await {
+                Ok(()) => *is_only_copy = false,
+                Err(PutError::Propose(error)) => return Err(error),
+                Err(_) => return Err(ProposeError::NotLeader { leader: None }),
+            }
+        }
+        Ok(())
+    }
+
+    async fn replicate_by_size(&self, by_size: BTreeSet<(u64, ContentHash)>) -> Result<(), PutError> {
         let contents = Vec::from_iter(by_size);
         let small = contents.partition_point(|(size, _)| *size <= SMALL_BYTES_MAX);
         let replicate = |index: usize| self.replicate(contents[index].1, contents[index].0);

@@ -69,6 +69,7 @@ impl BackupHook for ContentRestorer {
             for (hash, size) in state.referenced() {
                 self.copy_in(hash, size).await?;
             }
+            *self.store.is_only_copy().await = true;
             Ok::<_, String>(())
         })?;
         Ok(state.snapshot().into())

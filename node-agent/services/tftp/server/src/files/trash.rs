@@ -24,6 +24,7 @@ const FETCH_MARGIN_BYTES: u64 = 64 << 20;
 impl<G: Group> FilesOf<G> {
     /// Proposes a change of files. What it removes or overwrites goes to the trash.
     pub(super) async fn propose_by(&self, actor: Actor, command: Command) -> Result<Outcome, ProposeError> {
+        Box::pin(self.replicate_restored()).await?;
         let command = Box::new(command);
         self.inner.group.propose(Command::By { actor, command }).await
     }
