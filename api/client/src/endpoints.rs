@@ -20,7 +20,7 @@ use operator_api::admin::tokens::AdminToken;
 use operator_api::admin::tokens::TokenScope::{Backup, Bot, Files, Read};
 use operator_api::admin::trash::{TrashQuery, TrashSelection, TrashedFile, Undeleted, VERSIONS_MAX};
 use operator_api::admin::{
-    AddLearner, Holdings, Identity, Initialize, MemberRef, MemberStatus, NamePreview, NameQuery,
+    AddLearner, Difference, Holdings, Identity, Initialize, MemberRef, MemberStatus, NamePreview, NameQuery,
     RecordBackup, Recover,
 };
 use operator_api::config::read_rules::ReadRules;
@@ -101,6 +101,9 @@ endpoints! {
         /// To every member. Returns whether this member knew the edge cache.
         FORGET_CACHE: Post "/v1/membership/forget-cache", GROUP, timeout = Timeout::Membership;
         fn forget_cache(name: &str) -> bool;
+        /// To any member: whether its verdict covers this edge cache.
+        KNOWS_CACHE: Get "/v1/membership/caches/{name}", GROUP;
+        fn knows_cache[name]() -> bool;
 
         /// The data that a surviving member could contribute to a disaster recovery. It names files.
         HOLDINGS: Get "/v1/recovery", GROUP, timeout = Timeout::Membership;
@@ -220,6 +223,9 @@ endpoints! {
         /// Makes the group ignore a UUID or serial number that several boards have.
         IGNORE_BOOT_IDENTIFIER: Put "/v1/boot/ignored/{identifier}", Token(&[Files]);
         fn ignore_boot_identifier[identifier]();
+        /// Whether the group ignores it.
+        IS_BOOT_IDENTIFIER_IGNORED: Get "/v1/boot/ignored/{identifier}", READ;
+        fn is_boot_identifier_ignored[identifier]() -> bool;
         /// All boot profiles.
         BOOT_PROFILES: Get "/v1/boot/profiles", READ, response_bytes_max = LIST_BYTES_MAX;
         fn boot_profiles() -> BootProfiles;
@@ -274,6 +280,9 @@ endpoints! {
         /// Runs a moderation command. Safe to retry: at worst the command has already taken effect.
         HUB_ORDER: Post "/v1/adc/orders", Token(&[Bot]);
         fn hub_order(order: &HubOrder) -> HubDone;
+        /// What a moderation command would change.
+        CHECK_HUB_ORDER: Post "/v1/adc/orders/check", Token(&[Bot]);
+        fn check_hub_order(order: &HubOrder) -> Vec<Difference>;
         /// Sends a message of the bot whose token the request has.
         HUB_SAY: Post "/v1/adc/say", Token(&[Bot]);
         fn hub_say(message: &HubBotMessage) -> HubDone;

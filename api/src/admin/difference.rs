@@ -28,6 +28,18 @@ impl Difference {
         )
     }
 
+    /// Something is created.
+    #[must_use]
+    pub fn creation(of: &str) -> Self {
+        Self::new(of, "exists", None, Some("yes".to_owned()))
+    }
+
+    /// Something is removed.
+    #[must_use]
+    pub fn removal(of: &str) -> Self {
+        Self::new(of, "exists", Some("yes".to_owned()), None)
+    }
+
     /// A single field.
     #[must_use]
     pub fn new(of: &str, field: &str, from: Option<String>, to: Option<String>) -> Self {

@@ -52,7 +52,7 @@ fn commands_find_the_only_hub_locally_and_through_variables() -> anyhow::Result<
                 0,
                 &format!("{leader} leads"),
             ),
-            ("members remove adc-9", 1, "no member adc-9"),
+            ("members remove adc-9", 0, "no member adc-9"),
             ("members replace 1", 1, "still responds"),
             (&format!("backup {leader}.backup"), 0, "bytes"),
             ("recover", 1, "needs no recovery"),

@@ -60,6 +60,7 @@ mod long_boot;
 mod machines;
 mod membership_under_load;
 mod pause;
+mod repeated_commands;
 mod restore_into;
 mod rolled_back;
 mod rotation;

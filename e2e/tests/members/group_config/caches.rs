@@ -47,7 +47,12 @@ fn dead_cache_degrades_the_group_across_restarts_until_it_is_forgotten() -> anyh
         machines.start_all(ALL)?;
         machines.await_whole()?;
         await_status(machines, 4, "the edge cache 10.0.0.4 does not report")?;
-        ensure!(machines.at(2).cli_outcome("members forget-cache typo")?.0 == 1);
+        machines
+            .at(2)
+            .cli_says("members forget-cache typo", 0, "there is no edge cache typo")?;
+        machines
+            .at(2)
+            .cli_says("members forget-cache 10.0.0.4 --check", 3, "edge cache 10.0.0.4")?;
         machines.at(2).cli("members forget-cache 10.0.0.4")?;
         await_status(machines, 0, "tftp is healthy")
     })

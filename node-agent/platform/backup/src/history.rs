@@ -221,6 +221,11 @@ impl History {
         Ok(self)
     }
 
+    pub(super) fn names_matching(&self, name: &str) -> Vec<String> {
+        let matching = self.entries.iter().filter(|entry| entry.name.matches(name));
+        matching.map(|entry| entry.name.to_string()).collect()
+    }
+
     pub(super) fn newest(&self) -> anyhow::Result<&BackupName> {
         Ok(&self.entries.last().context("there is no backup")?.name)
     }

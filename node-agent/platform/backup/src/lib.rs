@@ -158,6 +158,19 @@ pub async fn last_archived_index(config: &ArchiveConfig, group: Uuid) -> anyhow:
         .await
 }
 
+/// The full name of the only backup that matches `name`; `None` if there is none. Several are an error, because a repeated
+/// removal would take one after the other.
+pub async fn full_name(archive: &Archive, name: &str) -> anyhow::Result<Option<String>> {
+    let mut names = Catalog::read(archive).await?.history().names_matching(name);
+    anyhow::ensure!(
+        names.len() <= 1,
+        "{} backups match `{}`: give a full name from `quorate-agent backup ls`",
+        names.len(),
+        name.escape_debug()
+    );
+    Ok(names.pop())
+}
+
 /// Removes the newest backup that matches `name`, and the content that only it needs. Returns its full name.
 pub async fn remove(archive: &Archive, name: &str) -> anyhow::Result<String> {
     let mut catalog = Catalog::read(archive).await?;

@@ -2,6 +2,7 @@
 
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -10,6 +11,7 @@ use operator_api::ServiceKind;
 use operator_api::admin::RecordBackup;
 use operator_api::config::GroupKeys;
 
+use crate::change::Changes;
 use crate::output;
 use crate::target::Target;
 
@@ -35,13 +37,16 @@ pub struct Args {
     #[command(flatten)]
     create: CreateArgs,
     /// List the archive's backups by group, oldest first, instead of taking a backup. Also `backup ls`.
-    #[arg(long, requires = "archive")]
+    #[arg(long, requires = "archive", group = "instead")]
     list: bool,
-    /// With --list: print one line of JSON for each backup.
-    #[arg(long, requires = "list")]
+    /// With --list: print one line of JSON for each backup. With --remove: print `changed` and `changes`.
+    #[arg(long, requires = "instead")]
     json: bool,
+    /// With --remove: change nothing. Exit status: 3 if the backup exists, and otherwise 0.
+    #[arg(long, requires = "remove")]
+    check: bool,
     /// Remove this backup from the archive instead of taking a backup. Also `backup rm NAME`.
-    #[arg(long, value_name = "NAME", requires = "archive", conflicts_with = "list")]
+    #[arg(long, value_name = "NAME", requires = "archive", group = "instead")]
     remove: Option<String>,
     /// Also write a JSON report of less than 4,096 bytes to this file.
     #[arg(long, value_name = "FILE", requires = "archive")]
@@ -64,21 +69,27 @@ impl Args {
 }
 
 /// Runs the command.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let changes = Changes::new(args.check, args.json && !args.list);
+    carry_out(&args, &changes).await?;
+    changes.finish()
+}
+
+async fn carry_out(args: &Args, changes: &Changes) -> anyhow::Result<()> {
     // Set the limit first, so that the group also notices backups that never succeed.
     let limit_set = match args.max_age {
-        Some(_) => record(&args, false).await.context("setting --max-age"),
+        Some(_) => record(args, false).await.context("setting --max-age"),
         None => Ok(()),
     };
     if args.file.is_none() && args.archive.config().is_none() {
         return limit_set;
     }
-    execute(&args).await?;
+    execute(args, changes).await?;
     if args.list || args.remove.is_some() {
         return Ok(());
     }
     // The backup is good without the record, which matters only to a caller that monitors its age.
-    let recorded = record(&args, true)
+    let recorded = record(args, true)
         .await
         .context("the backup is complete, but the group has not recorded that");
     if args.max_age.is_some() { recorded } else { Ok(()) }
@@ -117,7 +128,7 @@ async fn record(args: &Args, is_complete: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn execute(args: &Args) -> anyhow::Result<()> {
+async fn execute(args: &Args, changes: &Changes) -> anyhow::Result<()> {
     if let Some(mut config) = args.archive.config() {
         if args.list
             && let Err(why) = backup::expect_directory(&config.place)
@@ -128,7 +139,7 @@ async fn execute(args: &Args) -> anyhow::Result<()> {
             true => reading_keys(args.service().await.ok().map(|service| (&args.target, service))).await,
             false => backup::keys_of(&args.target.leader(args.service().await?)?).await?,
         };
-        return in_archive(args, &Archive::open(&config).await?).await;
+        return in_archive(args, &Archive::open(&config).await?, changes).await;
     }
     let file = args.file.as_ref().context("name a file, or an --archive")?;
     // Scripts may name any file.
@@ -157,14 +168,18 @@ async fn execute(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn in_archive(args: &Args, archive: &Archive) -> anyhow::Result<()> {
+async fn in_archive(args: &Args, archive: &Archive, changes: &Changes) -> anyhow::Result<()> {
     let mut out = output::stdout();
     if args.list {
         return backup::print_list(archive, args.json).await;
     }
     if let Some(name) = &args.remove {
-        let name = backup::remove(archive, name).await?;
-        writeln!(out, "{name} is removed")?;
+        let found = backup::full_name(archive, name).await?;
+        let name = found.as_ref().unwrap_or(name);
+        if changes.is_removal_due(&format!("backup {name}"), found.is_some())? {
+            backup::remove(archive, name).await?;
+            changes.say(format!("{name} is removed"))?;
+        }
         return Ok(());
     }
     let done =

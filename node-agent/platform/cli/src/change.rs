@@ -50,6 +50,22 @@ impl Changes {
         self.found.borrow_mut().extend(found);
     }
 
+    /// Like [`Self::note`]. Returns whether the command should now make these changes.
+    #[must_use]
+    pub fn are_due(&self, found: impl IntoIterator<Item = Difference>) -> bool {
+        let before = self.found.borrow().len();
+        self.note(found);
+        !self.check && self.found.borrow().len() > before
+    }
+
+    /// Like [`Self::are_due`], for the removal of what has this name. Says so if it does not exist.
+    pub fn is_removal_due(&self, of: &str, exists: bool) -> io::Result<bool> {
+        if !exists {
+            self.say(printable(&format!("there is no {of}, so nothing has changed")))?;
+        }
+        Ok(self.are_due(exists.then(|| Difference::removal(of))))
+    }
+
     /// Prints a line about what was done, unless the flags ask for another output.
     pub fn say(&self, line: impl Display) -> io::Result<()> {
         match self.are_wanted() {
@@ -60,13 +76,15 @@ impl Changes {
 
     /// Prints the output that the flags ask for, and returns the exit code.
     pub fn finish(&self) -> anyhow::Result<ExitCode> {
+        self.finish_with(json!({}))
+    }
+
+    /// Like [`Self::finish`], with further `fields` in the JSON, such as a new secret.
+    pub fn finish_with(&self, mut fields: serde_json::Value) -> anyhow::Result<ExitCode> {
         let (found, mut out) = (self.found.borrow(), output::stdout());
         if self.json {
-            writeln!(
-                out,
-                "{}",
-                json!({"changed": !found.is_empty(), "changes": *found})
-            )?;
+            (fields["changed"], fields["changes"]) = (json!(!found.is_empty()), json!(*found));
+            writeln!(out, "{fields}")?;
         } else if self.check {
             found
                 .iter()

@@ -46,16 +46,16 @@ impl Invocation for Command {
             Self::Status(args) => Job::with_code(crate::status::run(args)),
             Self::Login(args) => Job::of(crate::login::run(args)),
             Self::Config(args) => Job::with_code(crate::config::run(args, member::service::check)),
-            Self::Members(args) => Job::of(crate::members::run(args)),
-            Self::Backup(args) => Job::of(progress::shown(crate::backup::run(args))),
+            Self::Members(args) => Job::with_code(crate::members::run(args)),
+            Self::Backup(args) => Job::with_code(progress::shown(crate::backup::run(args))),
             Self::Changes(args) => Job::of(async move {
                 let keys = crate::backup::reading_keys(None).await;
                 args.print(keys, crate::backup::scratch()?.path(), &mut std::io::stdout())
                     .await
             }),
             Self::AcceptSecret(args) => Job::of(crate::accept_secret::run(args)),
-            Self::Tokens(args) => Job::of(crate::tokens::run(args)),
-            Self::Recover(args) => Job::of(crate::recover::run(args)),
+            Self::Tokens(args) => Job::with_code(crate::tokens::run(args)),
+            Self::Recover(args) => Job::with_code(crate::recover::run(args)),
         }
     }
 }

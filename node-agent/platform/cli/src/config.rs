@@ -27,7 +27,7 @@ use crate::{listing, output};
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// Print a listing as JSON. For `apply`, `reload` and `rollback`: print `changed` and `changes`.
+    /// Print a listing as JSON. For `apply`, `reload`, `rollback` and `former-rules --drop`: print `changed` and `changes`.
     #[arg(long, global = true)]
     json: bool,
     /// For `show` and `edit`: use YAML instead of JSON.
@@ -97,6 +97,9 @@ enum Command {
         /// Stop enforcing them. Clients can then read whatever the group's own rules allow.
         #[arg(long)]
         drop: bool,
+        /// With --drop: change nothing. Exit status: 3 if there are such rules, and otherwise 0.
+        #[arg(long, requires = "drop")]
+        check: bool,
     },
     /// List the newest versions.
     History,
@@ -177,7 +180,9 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
             return files::reload(&args.target, file.as_deref(), asked, args.json).await;
         }
         Command::Confirm => files::confirm(&args.group().await?).await?,
-        Command::FormerRules { drop } => former_rules(&args.group().await?, *drop).await?,
+        Command::FormerRules { drop, check } => {
+            return former_rules(&args.group().await?, *drop, &Changes::new(*check, args.json)).await;
+        }
         Command::History => history(&args.group().await?, args.json).await?,
         &Command::Rollback {
             version,
@@ -193,16 +198,22 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
     Ok(code)
 }
 
-async fn former_rules(group: &Leader, drops: bool) -> anyhow::Result<String> {
-    if drops {
-        let version = group.ask(|client, _| async move { client.drop_former_rules().await });
-        return Ok(format!(
-            "version {} has only the group's own rules\n",
-            version.await?
-        ));
+async fn former_rules(group: &Leader, drops: bool, changes: &Changes) -> anyhow::Result<ExitCode> {
+    let sets = group
+        .read(|client| async move { client.former_rules().await })
+        .await?;
+    if !drops {
+        writeln!(output::stdout(), "{}", serde_json::to_string_pretty(&sets)?)?;
+        return Ok(ExitCode::SUCCESS);
     }
-    let sets = group.read(|client| async move { client.former_rules().await });
-    Ok(serde_json::to_string_pretty(&sets.await?)? + "\n")
+    if changes.is_removal_due("set of former rules", !sets.is_empty())? {
+        let version = group.ask(|client, _| async move { client.drop_former_rules().await });
+        changes.say(format!(
+            "version {} has only the group's own rules",
+            version.await?
+        ))?;
+    }
+    changes.finish()
 }
 
 impl Args {

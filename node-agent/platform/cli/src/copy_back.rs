@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use backup::{BackupSelection, NameFilter};
+use operator_api::admin::Difference;
 
+use crate::change::Changes;
 use crate::output;
 
 /// The options for copying archived keys or files into a running group.
@@ -25,6 +27,9 @@ pub struct CopyArgs {
     /// Make the changes. Without it, the command only lists them.
     #[arg(long)]
     yes: bool,
+    /// Without --yes, `--json` says what would change.
+    #[command(flatten)]
+    pub changes: Changes,
 }
 
 /// What happens to a key or file that differs from the archive.
@@ -67,7 +72,7 @@ impl CopyArgs {
 
     /// Prints the plan, and returns the actions to take: none without `--yes`.
     pub fn preview<T>(&self, source: &str, mut plan: Plan<T>) -> anyhow::Result<Plan<T>> {
-        let mut out = output::stdout();
+        let changes = &self.changes;
         writeln!(output::stderr(), "quorate-agent: comparing with the {source}")?;
         for (name, (action, _)) in &plan {
             let why = if let Action::Skip(why) = action {
@@ -75,7 +80,18 @@ impl CopyArgs {
             } else {
                 String::new()
             };
-            writeln!(out, "{:9} {}{why}", action.verb(), base::printable(name))?;
+            changes.say(format!("{:9} {}{why}", action.verb(), base::printable(name)))?;
+            changes.note(match action {
+                Action::Create => Some(Difference::creation(name)),
+                Action::Overwrite => Some(Difference::new(
+                    name,
+                    "content",
+                    Some("present".into()),
+                    Some("archived".into()),
+                )),
+                Action::Delete => Some(Difference::removal(name)),
+                Action::Skip(_) => None,
+            });
         }
         let counts = [
             Action::Create,
@@ -92,11 +108,11 @@ impl CopyArgs {
                 kind.verb()
             )
         });
-        writeln!(out, "{}", counts.join(", "))?;
+        changes.say(counts.join(", "))?;
         if !self.yes {
-            writeln!(out, "this is a preview: add --yes to make the changes")?;
+            changes.say("this is a preview: add --yes to make the changes")?;
         }
-        plan.retain(|_, (action, _)| self.yes && !matches!(action, Action::Skip(_)));
+        plan.retain(|_, (action, _)| self.yes && !changes.check && !matches!(action, Action::Skip(_)));
         Ok(plan)
     }
 }
@@ -130,13 +146,13 @@ impl Tally {
     }
 
     /// Prints the counts, and fails if any action has failed.
-    pub fn conclude(self) -> anyhow::Result<()> {
+    pub fn conclude(self, changes: &Changes) -> anyhow::Result<std::process::ExitCode> {
         let Self { done, failed } = self;
         anyhow::ensure!(failed == 0, "changes made: {done}; failed: {failed}");
         if done > 0 {
-            writeln!(output::stdout(), "changes made: {done}")?;
+            changes.say(format!("changes made: {done}"))?;
         }
-        Ok(())
+        changes.finish()
     }
 }
 

@@ -2,14 +2,16 @@
 
 use std::fmt::Write as _;
 use std::io::Write;
+use std::process::ExitCode;
 
 use admin_client::leader::Leader;
 use anyhow::{Context, anyhow, bail, ensure};
 use operator_api::MemberStatus;
-use operator_api::admin::{GroupMember, MemberRef};
+use operator_api::admin::{Difference, GroupMember, MemberRef};
 use operator_api::config::ServiceKind;
 use operator_api::membership::recovery::check_removal;
 
+use crate::change::Changes;
 use crate::listing;
 use crate::output;
 use crate::table;
@@ -20,6 +22,12 @@ use crate::target::Target;
 pub struct Args {
     #[command(flatten)]
     target: Target,
+    /// Print a listing as JSON, or `changed` and `changes`.
+    #[arg(long, global = true)]
+    json: bool,
+    /// Print what would change, and change nothing. Exit status: 0 if nothing, and otherwise 3.
+    #[arg(long, global = true)]
+    check: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -27,11 +35,7 @@ pub struct Args {
 #[derive(Debug, Clone, clap::Subcommand)]
 enum Command {
     /// List the members.
-    Ls {
-        /// Print JSON.
-        #[arg(long)]
-        json: bool,
-    },
+    Ls,
     /// Transfer leadership to another member. TCP clients of a virtual IP are disconnected.
     ///
     /// TFTP transfers continue, and clients at a member's own address stay connected. A virtual IP moves to the new
@@ -58,107 +62,126 @@ enum Command {
 }
 
 /// Runs the command against the leader.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let service = args.target.service_or(ServiceKind::USUAL_FOR_MEMBERS).await?;
-    let leader = args.target.leader(service)?;
-    let mut out = output::stdout();
+    let (leader, changes) = (args.target.leader(service)?, Changes::new(args.check, args.json));
     match args.command {
-        Command::Ls { json } => {
+        Command::Ls => {
             let leader = listing::source(&leader, service).await?;
             let (status, members) = members(&leader).await?;
-            let text = if json {
+            let text = if args.json {
                 listing::json(&members, leader.is_stale())?
             } else {
                 render(&status, &members)
             };
-            out.write_all(text.as_bytes())?;
+            output::stdout().write_all(text.as_bytes())?;
+            return Ok(ExitCode::SUCCESS);
         }
-        Command::Transfer { member } => {
-            let (before, listed) = members(&leader).await?;
-            let id = member
-                .map(|word| find(&listed, &word))
-                .transpose()?
-                .map(|member| member.node_id);
-            if id.is_some() && before.node_id == id {
-                writeln!(out, "{} leads already", before.name)?;
-                return Ok(());
-            }
-            leader
-                .ask(|client, attempt| {
-                    let former = before.node_id;
-                    async move {
-                        // If an attempt got no response and another member leads now, the transfer succeeded. A retry
-                        // would move leadership a second time.
-                        if id.is_none() && attempt > 0 && client.status().await?.node_id != former {
-                            return Ok(());
-                        }
-                        client.transfer(&MemberRef { node_id: id }).await
-                    }
-                })
-                .await?;
-            let (after, _) = members(&leader).await?;
-            writeln!(out, "{} leads now, in term {}", after.name, after.term)?;
-        }
+        Command::Transfer { member } => transfer(&leader, member.as_deref(), &changes).await?,
         Command::Remove { member } => {
             let (status, members) = members(&leader).await?;
-            remove(&leader, &status, find(&members, &member)?).await?;
+            remove(&leader, &status, (&member, find(&members, &member)?), &changes).await?;
         }
-        Command::Replace { member } => replace(&leader, &member).await?,
-        Command::ForgetCache { name } => forget_cache(&leader, &name).await?,
+        Command::Replace { member } => replace(&leader, &member, &changes).await?,
+        Command::ForgetCache { name } => forget_cache(&leader, &name, &changes).await?,
     }
+    changes.finish()
+}
+
+async fn transfer(leader: &Leader, word: Option<&str>, changes: &Changes) -> anyhow::Result<()> {
+    let (before, listed) = members(leader).await?;
+    let named = word.map(|word| {
+        find(&listed, word)?
+            .with_context(|| format!("the group has no member {word}; `quorate-agent members ls` lists them"))
+    });
+    let named = named.transpose()?;
+    let id = named.map(|member| member.node_id);
+    if id.is_some() && before.node_id == id {
+        return Ok(changes.say(format!("{} leads already", before.name))?);
+    }
+    let mut next = named.map_or("another member", |member| &member.name).to_owned();
+    if !changes.check {
+        let former = before.node_id;
+        let transferred = leader.ask(|client, attempt| async move {
+            // If an attempt got no response and another member leads now, the transfer succeeded. A retry
+            // would move leadership a second time.
+            if id.is_none() && attempt > 0 && client.status().await?.node_id != former {
+                return Ok(());
+            }
+            client.transfer(&MemberRef { node_id: id }).await
+        });
+        transferred.await?;
+        let (after, _) = members(leader).await?;
+        changes.say(format!("{} leads now, in term {}", after.name, after.term))?;
+        next = after.name;
+    }
+    changes.note([Difference::new("group", "leader", Some(before.name), Some(next))]);
     Ok(())
 }
 
 /// Finds a member by its node ID, or else by its name.
-fn find<'a>(members: &'a [GroupMember], word: &str) -> anyhow::Result<&'a GroupMember> {
+fn find<'a>(members: &'a [GroupMember], word: &str) -> anyhow::Result<Option<&'a GroupMember>> {
     // A number is never a name: the retry of a removal must not hit another member.
     let id = word.parse::<u64>().ok();
     let is_meant = |member: &&GroupMember| id.map_or(member.name == word, |id| member.node_id == id);
     match Vec::from_iter(members.iter().filter(is_meant))[..] {
-        [member] => Ok(member),
-        [] => bail!("the group has no member {word}; `quorate-agent members ls` lists them"),
+        [member] => Ok(Some(member)),
+        [] => Ok(None),
         _ => bail!("several members are named {word}: give a node ID from `quorate-agent members ls`"),
     }
 }
 
-/// Removes a member, unless the group would lose its quorum. `status` is the status that the leader reported.
-async fn remove(leader: &Leader, status: &MemberStatus, member: &GroupMember) -> anyhow::Result<()> {
-    check_removal(status, member).map_err(|why| anyhow!(why))?;
-    let id = member.node_id;
-    leader
-        .ask(|client, _| async move { client.remove(&MemberRef { node_id: Some(id) }).await })
-        .await?;
-    writeln!(
-        output::stdout(),
-        "{} (node id {id}) is no longer a member",
-        member.name
-    )?;
-    Ok(())
+/// Removes the member that `word` names, unless the group would lose its quorum. `status` is the status that the leader
+/// reported. Returns whether it has.
+async fn remove(
+    leader: &Leader,
+    status: &MemberStatus,
+    (word, member): (&str, Option<&GroupMember>),
+    changes: &Changes,
+) -> anyhow::Result<bool> {
+    member
+        .map_or(Ok(()), |member| check_removal(status, member))
+        .map_err(|why| anyhow!(why))?;
+    let is_due = changes.is_removal_due(&format!("member {word}"), member.is_some())?;
+    if let Some(GroupMember { name, node_id, .. }) = member.filter(|_| is_due) {
+        let node = &MemberRef {
+            node_id: Some(*node_id),
+        };
+        leader
+            .ask(|client, _| async move { client.remove(node).await })
+            .await?;
+        changes.say(format!("{name} (node id {node_id}) is no longer a member"))?;
+    }
+    Ok(is_due)
 }
 
-async fn replace(leader: &Leader, name: &str) -> anyhow::Result<()> {
+async fn replace(leader: &Leader, name: &str, changes: &Changes) -> anyhow::Result<()> {
     let (status, members) = members(leader).await?;
     // Scripts pass a name here, which may be a number.
     let named = members.iter().find(|member| member.name == name);
-    let member = named.map_or_else(|| find(&members, name), Ok)?;
+    let member = named.map_or_else(|| find(&members, name), |member| Ok(Some(member)))?;
     ensure!(
-        member.away.is_some(),
+        member.is_none_or(|member| member.away.is_some()),
         "{name} still responds to the leader: stop its agent first, or it will rejoin"
     );
-    remove(leader, &status, member).await?;
-    writeln!(
-        output::stdout(),
-        "Members left: {}. If the new machine does not run yet, start it with the same configuration: it joins by itself.",
-        members.len() - 1
-    )?;
+    if remove(leader, &status, (name, member), changes).await? {
+        changes.say(format!(
+            "Members left: {}. If the new machine does not run yet, start it with the same configuration: it joins by itself.",
+            members.len() - 1
+        ))?;
+    }
     Ok(())
 }
 
-async fn forget_cache(leader: &Leader, name: &str) -> anyhow::Result<()> {
+async fn forget_cache(leader: &Leader, name: &str, changes: &Changes) -> anyhow::Result<()> {
     let (_, members) = members(leader).await?;
     let outcomes = members.iter().map(async |member| {
-        let forgotten = leader.client_at(&member.admin_address).forget_cache(name).await;
-        forgotten.with_context(|| {
+        let client = leader.client_at(&member.admin_address);
+        let known = match changes.check {
+            true => client.knows_cache(name).await,
+            false => client.forget_cache(name).await,
+        };
+        known.with_context(|| {
             format!(
                 "{} may still expect the edge cache: repeat this when it runs this version",
                 member.name
@@ -166,11 +189,12 @@ async fn forget_cache(leader: &Leader, name: &str) -> anyhow::Result<()> {
         })
     });
     let known: anyhow::Result<Vec<_>> = futures::future::join_all(outcomes).await.into_iter().collect();
-    ensure!(known?.contains(&true), "the group knows no edge cache {name}");
-    Ok(writeln!(
-        output::stdout(),
-        "the verdict no longer covers {name}, unless it reports again"
-    )?)
+    if changes.is_removal_due(&format!("edge cache {name}"), known?.contains(&true))? {
+        changes.say(format!(
+            "the verdict no longer covers {name}, unless it reports again"
+        ))?;
+    }
+    Ok(())
 }
 
 /// Returns the leader's status and its member list.

@@ -1,15 +1,17 @@
 //! `quorate-agent recover`: disaster recovery. It creates a new group from the data of one surviving member.
 
 use std::io::Write;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use admin_client::ClientError;
 use anyhow::{Context, anyhow};
 use futures::future::try_join_all;
-use operator_api::admin::Recover;
+use operator_api::admin::{Difference, Recover};
 use operator_api::membership::recovery;
 use operator_api::{MemberStatus, ServiceKind};
 
+use crate::change::Changes;
 use crate::listing::request_statuses;
 use crate::output;
 use crate::target::Target;
@@ -31,25 +33,17 @@ pub struct Args {
     #[arg(long)]
     ignore_archive: bool,
     #[command(flatten)]
+    changes: Changes,
+    #[command(flatten)]
     target: Target,
 }
 
 /// Checks that the group has lost its quorum, recovers it, and waits until the new group has a leader.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let service = args.target.service(args.positional_service).await?;
     let answers = request_statuses(&args.target.leader(service)?, service).await;
     if let Some(word) = args.member.as_ref().filter(|_| !answers.is_empty()) {
-        let is_meant =
-            |name: &String, id| name == word || word.parse::<u64>().is_ok_and(|number| Some(number) == id);
-        let is_known = answers.iter().any(|(_, status)| {
-            let mut listed = status.detail.iter().flat_map(|detail| &detail.members);
-            is_meant(&status.name, status.node_id)
-                || listed.any(|member| is_meant(&member.name, Some(member.node_id)))
-        });
-        anyhow::ensure!(
-            is_known,
-            "no member that responds knows a member {word}; `quorate-agent status` lists them"
-        );
+        expect_known(word, answers.iter().map(|(_, status)| status))?;
     }
     let quorum = recovery::quorum(answers.iter().map(|(_, status)| status));
     let outage = quorum.recoverable(args.force).map_err(|why| anyhow!(why))?;
@@ -76,8 +70,21 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         compared.with_context(|| format!("{name} is not recovered without --ignore-archive"))?;
     }
     let report = recovery::quarantine_report(survivor);
+    let changes = &args.changes;
+    // What a recovery loses must not vanish with --check or --json.
+    let tell = |text: &str| match changes.are_wanted() {
+        true => write!(output::stderr(), "{text}"),
+        false => write!(output::stdout(), "{text}"),
+    };
     if let Some(report) = &report {
-        writeln!(output::stdout(), "{report}")?;
+        tell(&format!("{report}\n"))?;
+    }
+    let (former, next) = (
+        outage.group_id.to_owned(),
+        format!("a new one with the data of {name}"),
+    );
+    if !changes.are_due([Difference::new("group", "UUID", Some(former), Some(next))]) {
+        return changes.finish();
     }
     let request = Recover {
         group_id: outage.group_id.to_owned(),
@@ -89,19 +96,30 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     }
     let group = client.wait_for_recovery(survivor, POLL_INTERVAL).await?;
     if report.is_some() {
-        write!(
-            output::stdout(),
-            "{}",
-            crate::status::alarms(&client.status().await)
-        )?;
+        tell(&crate::status::alarms(&client.status().await))?;
     }
     let missing = recovery::missing_files_advice(&client.holdings().await?);
-    write!(
-        output::stdout(),
+    tell(&format!(
         "{name} leads the new group {group}, with all its intact data from the group {}.\n\
          The other machines join it when their agents run; `quorate-agent status` shows them.\n{missing}",
         outage.group_id
-    )?;
+    ))?;
+    changes.finish()
+}
+
+/// Fails unless one of the `statuses` knows the member with this name or node ID.
+fn expect_known<'a>(word: &str, mut statuses: impl Iterator<Item = &'a MemberStatus>) -> anyhow::Result<()> {
+    let is_meant =
+        |name: &str, id| name == word || word.parse::<u64>().is_ok_and(|number| Some(number) == id);
+    let is_known = statuses.any(|status| {
+        let mut listed = status.detail.iter().flat_map(|detail| &detail.members);
+        is_meant(&status.name, status.node_id)
+            || listed.any(|member| is_meant(&member.name, Some(member.node_id)))
+    });
+    anyhow::ensure!(
+        is_known,
+        "no member that responds knows a member {word}; `quorate-agent status` lists them"
+    );
     Ok(())
 }
 

@@ -1,11 +1,14 @@
 //! `quorate-agent tokens`: creates, lists and revokes admin tokens with a scope.
 
 use std::io::Write as _;
+use std::process::ExitCode;
 
 use admin_client::leader::Leader;
+use operator_api::admin::Difference;
 use operator_api::admin::tokens::{AdminToken, TokenScope};
 use sha2::{Digest as _, Sha256};
 
+use crate::change::Changes;
 use crate::target::Target;
 use crate::{listing, output, table};
 
@@ -14,9 +17,12 @@ use crate::{listing, output, table};
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// Print a listing as JSON.
+    /// Print a listing as JSON, or `changed` and `changes`, with a new token in `token`.
     #[arg(long, global = true)]
     json: bool,
+    /// Print what would change, and change nothing. Exit status: 0 if nothing, and otherwise 3.
+    #[arg(long, global = true)]
+    check: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -42,7 +48,7 @@ enum Command {
 }
 
 /// Draws a token, stores its digest in the group, and returns it.
-pub async fn create(group: &Leader, name: String, scope: TokenScope) -> anyhow::Result<String> {
+async fn create(group: &Leader, name: String, scope: TokenScope) -> anyhow::Result<String> {
     let secret = hex::encode(rand::random::<[u8; 32]>());
     let token = &AdminToken::new(name, scope, hex::encode(Sha256::digest(&secret)));
     group
@@ -51,18 +57,58 @@ pub async fn create(group: &Leader, name: String, scope: TokenScope) -> anyhow::
     Ok(secret)
 }
 
+/// Creates a token, prints it, and returns the exit code. If an equal one exists, that is an error unless the flags ask for
+/// the differences: a script would otherwise save an empty token.
+pub async fn ensure(
+    group: &Leader,
+    name: &str,
+    scope: TokenScope,
+    changes: &Changes,
+) -> anyhow::Result<ExitCode> {
+    let known = find(group, name).await?;
+    anyhow::ensure!(
+        known
+            .as_ref()
+            .is_none_or(|known| known.scope == scope && changes.are_wanted()),
+        "the token {name} exists: revoke it first"
+    );
+    if !changes.are_due(
+        known
+            .is_none()
+            .then(|| Difference::creation(&format!("token {name}"))),
+    ) {
+        return changes.finish();
+    }
+    let token = create(group, name.to_owned(), scope).await?;
+    changes.say(&token)?;
+    changes.finish_with(serde_json::json!({"token": token}))
+}
+
+/// The token with this name, without its digest.
+pub async fn find(group: &Leader, name: &str) -> anyhow::Result<Option<AdminToken>> {
+    let listed = group.read(|client| async move { client.tokens().await }).await?;
+    Ok(listed.into_iter().find(|token| token.name == name))
+}
+
 /// Runs the command.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let service = args.target.service(None).await?;
-    let group = args.target.leader(service)?;
-    let text = match &args.command {
-        Command::Create { name, scope } => format!("{}\n", create(&group, name.clone(), *scope).await?),
+    let (group, changes) = (args.target.leader(service)?, Changes::new(args.check, args.json));
+    match &args.command {
+        Command::Create { name, scope } => ensure(&group, name, *scope, &changes).await,
         Command::Revoke { name } => {
             // An attempt whose response was lost may have revoked it.
-            let existed = group
-                .ask(|client, attempt| async move { Ok(client.revoke_token(name).await? || attempt > 0) });
-            anyhow::ensure!(existed.await?, "there is no token {name}");
-            format!("revoked {name}\n")
+            let revoke = |client: admin_client::AdminClient, attempt| async move {
+                Ok(client.revoke_token(name).await? || attempt > 0)
+            };
+            let existed = match changes.check {
+                true => find(&group, name).await?.is_some(),
+                false => group.ask(revoke).await?,
+            };
+            if changes.is_removal_due(&format!("token {name}"), existed)? {
+                changes.say(format!("revoked {name}"))?;
+            }
+            changes.finish()
         }
         Command::Ls => {
             let source = listing::source(&group, service).await?;
@@ -70,11 +116,12 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
                 .ask(|client, _| async move { client.tokens().await })
                 .await?;
             let row = |token: &AdminToken| [token.name.clone(), format!("{:?}", token.scope).to_lowercase()];
-            match args.json {
+            let text = match args.json {
                 true => listing::json(&tokens, source.is_stale())?,
                 false => table::render(["NAME", "SCOPE"], &Vec::from_iter(tokens.iter().map(row))),
-            }
+            };
+            output::stdout().write_all(text.as_bytes())?;
+            Ok(ExitCode::SUCCESS)
         }
-    };
-    Ok(output::stdout().write_all(text.as_bytes())?)
+    }
 }

@@ -10,6 +10,7 @@ use admin_client::endpoints::{self, EventsQuery};
 use anyhow::{Context as _, anyhow};
 use base::TextInput;
 use member::admin::{Call, ErrorResponse, Handlers, Outcome, StatusCode, out_of_scope, wrong_token};
+use operator_api::admin::Difference;
 use operator_api::admin::hub::{
     HubAccount, HubAudit, HubBan, HubBot, HubBotMessage, HubDone, HubEvent, HubEvents, HubImport,
     HubImportReport, HubImported, HubLogin, HubMute, HubOrder, HubRename, HubUser,
@@ -56,6 +57,7 @@ impl Adapter {
         handlers.add_method(endpoints::HUB_BOTS, self, Self::bots);
         handlers.add_method(endpoints::HUB_EVENTS, self, Self::events);
         handlers.add_method(endpoints::HUB_ORDER, self, Self::order);
+        handlers.add_method(endpoints::CHECK_HUB_ORDER, self, Self::check_order);
         handlers.add_method(endpoints::HUB_SAY, self, Self::say);
         handlers.add_method(endpoints::HUB_IMPORT, self, Self::import);
         handlers.add_method(endpoints::RENAME_HUB_ACCOUNT, self, Self::rename);
@@ -213,14 +215,15 @@ impl Adapter {
         }))
     }
 
+    async fn check_order(self, call: Call, order: HubOrder) -> Outcome<Vec<Difference>> {
+        self.hub()
+            .differences(self.order_of(&call, order)?)
+            .await
+            .map_err(failed)
+    }
+
     async fn order(self, call: Call, order: HubOrder) -> Outcome<HubDone> {
-        // A bot could otherwise make itself an owner.
-        if let (Some(token), HubOrder::PutAccount { .. } | HubOrder::RemoveAccount { .. }) =
-            (&call.token, &order)
-        {
-            return Err(out_of_scope(token));
-        }
-        let (order, hub, token) = (self.order_of(order)?, self.hub(), call.token);
+        let (order, hub, token) = (self.order_of(&call, order)?, self.hub(), call.token);
         let bot = hub.read(|state| {
             Some(format!(
                 "the bot {}",
@@ -287,7 +290,13 @@ impl Adapter {
         self.0.borrow().clone()
     }
 
-    fn order_of(&self, order: HubOrder) -> Outcome<Order> {
+    fn order_of(&self, call: &Call, order: HubOrder) -> Outcome<Order> {
+        // A bot could otherwise make itself an owner, or try passwords.
+        if let (Some(token), HubOrder::PutAccount { .. } | HubOrder::RemoveAccount { .. }) =
+            (&call.token, &order)
+        {
+            return Err(out_of_scope(token));
+        }
         let ms = |seconds: Option<u64>| seconds.map(|seconds| seconds.saturating_mul(1000));
         Ok(match order {
             HubOrder::Kick { nick, reason } => Order::Kick { nick, reason },

@@ -4,15 +4,19 @@ mod bot;
 mod import;
 
 use std::io::{BufRead as _, Write as _};
+use std::process::ExitCode;
 
 use adc_core::date::utc;
+use adc_core::message::fold_nick;
 use adc_core::session::bot::parse_duration;
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError};
 use anyhow::{Context, anyhow};
+use cli::change::Changes;
 use cli::target::Target;
 use cli::{listing, output, table};
 use member::service::{Invocation, Job};
+use operator_api::admin::Difference;
 use operator_api::admin::hub::{
     HubAccount, HubAudit, HubBan, HubLogin, HubMute, HubOrder, HubRename, HubUser,
 };
@@ -29,7 +33,7 @@ pub(crate) enum TopCommand {
 impl Invocation for TopCommand {
     fn job(self: Box<Self>) -> Job {
         let Self::Adc(args) = *self;
-        Job::of(run(args))
+        Job::with_code(run(args))
     }
 }
 
@@ -38,9 +42,12 @@ impl Invocation for TopCommand {
 pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
-    /// Print a listing as JSON.
+    /// Print a listing as JSON, or `changed` and `changes`.
     #[arg(long, global = true)]
     json: bool,
+    /// Print what would change, and change nothing. Exit status: 0 if nothing, and otherwise 3.
+    #[arg(long, global = true)]
+    check: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -176,39 +183,89 @@ fn seconds(text: &str) -> Result<u64, String> {
 }
 
 /// Runs the command against the leader.
-pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
-    let leader = args.target.leader(ServiceKind::Adc)?;
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let (leader, changes) = (
+        args.target.leader(ServiceKind::Adc)?,
+        Changes::new(args.check, args.json),
+    );
     let text = match args.command {
         Command::Users => list(&leader, AdminClient::hub_users, args.json, render_users).await?,
         Command::Bans => list(&leader, AdminClient::hub_bans, args.json, render_bans).await?,
         Command::Mutes => list(&leader, AdminClient::hub_mutes, args.json, render_mutes).await?,
         Command::Logins => list(&leader, AdminClient::hub_logins, args.json, render_logins).await?,
-        Command::Import(import) => return import::run(&leader, &import).await,
-        Command::Bot { command } => bot::run(&leader, command, args.json).await?,
+        Command::Import(import) => return import::run(&leader, &import, &changes).await,
+        Command::Bot {
+            command: bot::Command::Ls,
+        } => list(&leader, AdminClient::hub_bots, args.json, bot::render).await?,
+        Command::Bot { command } => return bot::change(&leader, command, &changes).await,
         Command::Account {
             command: Account::Rename { nick, new_nick },
-        } => {
-            let rename = &HubRename::new(nick, new_nick);
-            let done = leader.ask(|client, _| async move { client.rename_hub_account(rename).await });
-            format!("{}\n", base::printable(&done.await?.done))
-        }
+        } => return rename(&leader, &HubRename::new(nick, new_nick), &changes).await,
         Command::Audit => list(&leader, AdminClient::hub_audit, args.json, render_audit).await?,
         Command::Account { command: Account::Ls } => {
             list(&leader, AdminClient::hub_accounts, args.json, render_accounts).await?
         }
-        command => {
-            let order = order(command)?;
-            let done = leader
-                .ask(|client, _| {
-                    let order = order.clone();
-                    async move { client.hub_order(&order).await }
-                })
-                .await?;
-            format!("{}\n", base::printable(&done.done))
-        }
+        command => return give(&leader, &order(command)?, &changes).await,
     };
     output::stdout().write_all(text.as_bytes())?;
-    Ok(())
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Gives an order, unless it would change nothing.
+async fn give(leader: &Leader, order: &HubOrder, changes: &Changes) -> anyhow::Result<ExitCode> {
+    let is_due = match leader
+        .ask(|client, _| async move { client.check_hub_order(order).await })
+        .await
+    {
+        Ok(differences) => changes.are_due(differences),
+        // The order reports the error itself, unless the leader only runs the previous release.
+        Err(error)
+            if !changes.are_wanted() && matches!(error.downcast_ref(), Some(ClientError::Refused { .. })) =>
+        {
+            true
+        }
+        Err(error) => return Err(error),
+    };
+    let done = match is_due {
+        true => {
+            leader
+                .ask(|client, _| async move { client.hub_order(order).await })
+                .await?
+                .done
+        }
+        false => "the hub is like that already, so nothing has changed".to_owned(),
+    };
+    changes.say(base::printable(&done))?;
+    changes.finish()
+}
+
+async fn rename(leader: &Leader, rename: &HubRename, changes: &Changes) -> anyhow::Result<ExitCode> {
+    let accounts = leader
+        .read(|client| async move { client.hub_accounts().await })
+        .await?;
+    let find = |nick: &str| {
+        accounts
+            .iter()
+            .find(|account| fold_nick(&account.nick, false) == fold_nick(nick, false))
+    };
+    let is_new = |account: &HubAccount| account.nick == rename.new_nick;
+    let is_done = accounts.iter().any(is_new)
+        && !accounts
+            .iter()
+            .any(|account| account.nick == rename.nick && !is_new(account))
+        && find(&rename.nick).is_none_or(is_new);
+    let (from, to) = (Some(rename.nick.clone()), Some(rename.new_nick.clone()));
+    let done = match changes.are_due((!is_done).then(|| Difference::new("account", "nick", from, to))) {
+        true => {
+            leader
+                .ask(|client, _| async move { client.rename_hub_account(rename).await })
+                .await?
+                .done
+        }
+        false => format!("the account is named {} already", rename.new_nick),
+    };
+    changes.say(base::printable(&done))?;
+    changes.finish()
 }
 
 async fn list<T: Serialize>(

@@ -167,9 +167,9 @@ async fn execute(args: Args) -> anyhow::Result<ExitCode> {
         }
         Command::Restore(copy) => {
             let keys = cli::backup::reading_keys(Some((&args.target, operator_api::ServiceKind::Kv))).await;
-            return succeeded(restore::run(&client, keys, copy).await);
+            return restore::run(&client, keys, copy).await;
         }
-        Command::User { command } => return succeeded(users::run(&store, command, &args).await),
+        Command::User { command } => return users::run(&store, command, &args).await,
         Command::Hold(command) => return hold(&client, command, &args).await,
         Command::Outbox => {
             let outbox = client.outbox().await?;
@@ -178,10 +178,6 @@ async fn execute(args: Args) -> anyhow::Result<ExitCode> {
         }
     };
     conclude(&args, &answer?)
-}
-
-fn succeeded(outcome: anyhow::Result<()>) -> anyhow::Result<ExitCode> {
-    outcome.map(|()| ExitCode::SUCCESS)
 }
 
 /// Prints the response, and the notes about it.

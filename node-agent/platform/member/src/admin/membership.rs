@@ -19,6 +19,10 @@ pub(super) fn register(handlers: &mut Handlers) {
     handlers.add(endpoints::REMOVE, remove);
     handlers.add(endpoints::TRANSFER, transfer);
     handlers.add(endpoints::FORGET_CACHE, forget_cache);
+    handlers.add(endpoints::KNOWS_CACHE, |call: Call, ()| async move {
+        let monitor = call.admin.monitor.as_ref();
+        Ok(monitor.is_some_and(|monitor| monitor.caches().knows(call.name())))
+    });
 }
 
 async fn initialize(Call { admin, .. }: Call, body: Initialize) -> Outcome<Identity> {

@@ -290,6 +290,11 @@ impl Caches {
         self.known.lock().remove(name).is_some()
     }
 
+    /// Whether the verdict covers the edge cache with this name.
+    pub fn knows(&self, name: &str) -> bool {
+        self.known.lock().contains_key(name)
+    }
+
     /// Stores the names whenever they change. Returns only in a pod.
     pub(super) async fn store(&self) {
         let names = || Vec::from_iter(self.known.lock().keys().cloned());

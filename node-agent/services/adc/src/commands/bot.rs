@@ -1,12 +1,14 @@
 //! `quorate-agent adc bot`: manages a hub's bots, each with an admin token of its own.
 
 use std::collections::BTreeMap;
+use std::process::ExitCode;
 
 use adc_core::message::fold_nick;
-use admin_client::AdminClient;
 use admin_client::leader::Leader;
 use anyhow::{Context as _, ensure};
+use cli::change::Changes;
 use cli::{table, tokens};
+use operator_api::admin::Difference;
 use operator_api::admin::hub::{HubBot, HubDone};
 use operator_api::admin::tokens::TokenScope;
 use sha2::{Digest as _, Sha256};
@@ -58,60 +60,83 @@ impl Profile {
     }
 }
 
-/// Runs the command, and returns its output.
-pub(super) async fn run(leader: &Leader, command: Command, json: bool) -> anyhow::Result<String> {
-    let printed = |done: HubDone| format!("{}\n", base::printable(&done.done));
-    match command {
-        Command::Ls => super::list(leader, AdminClient::hub_bots, json, render).await,
-        Command::Add(profile) => add(leader, profile).await,
-        Command::Set(profile) => set(leader, profile).await.map(printed),
-        Command::Rm { nick } => {
-            let nick = &nick;
-            leader
-                .ask(|client, _| async move { client.remove_hub_bot(nick).await })
-                .await
-                .map(printed)
+/// Runs a command that changes a bot.
+pub(super) async fn change(leader: &Leader, command: Command, changes: &Changes) -> anyhow::Result<ExitCode> {
+    let done = match command {
+        Command::Ls => None,
+        Command::Add(profile) => return add(leader, profile, changes).await,
+        Command::Set(profile) => {
+            let known = find(leader, &profile.nick).await?;
+            let known = known.with_context(|| format!("there is no bot {}", profile.nick))?;
+            put(
+                leader,
+                Some(&known),
+                &profile.with_token(known.token.clone()),
+                changes,
+            )
+            .await?
         }
-    }
+        Command::Rm { nick } => {
+            let (exists, nick) = (find(leader, &nick).await?.is_some(), &nick);
+            match changes.is_removal_due(&format!("bot {nick}"), exists)? {
+                true => Some(
+                    leader
+                        .ask(|client, _| async move { client.remove_hub_bot(nick).await })
+                        .await?,
+                ),
+                false => None,
+            }
+        }
+    };
+    done.map_or(Ok(()), |done| changes.say(base::printable(&done.done)))?;
+    changes.finish()
 }
 
 /// Creates the token last, so that a failure leaves no valid one behind, and the command can be repeated.
-async fn add(leader: &Leader, profile: Profile) -> anyhow::Result<String> {
+async fn add(leader: &Leader, profile: Profile, changes: &Changes) -> anyhow::Result<ExitCode> {
     let known = find(leader, &profile.nick).await?;
     let name = known
         .as_ref()
         .map_or_else(|| token_name(&profile.nick), |bot| bot.token.clone());
-    let listed = leader
-        .ask(|client, _| async move { client.tokens().await })
-        .await?;
+    let token = tokens::find(leader, &name).await?;
     ensure!(
-        listed.iter().all(|token| token.name != name),
+        token.is_none_or(|token| token.scope == TokenScope::Bot && known.is_some() && changes.are_wanted()),
         "the token {name} exists: change the bot with `adc bot set`, or run `tokens revoke {name}` first to get a new token"
     );
     if known.is_none() || !profile.commands.is_empty() || !profile.description.is_empty() {
-        put(leader, &profile.with_token(name.clone())).await?;
+        put(leader, known.as_ref(), &profile.with_token(name.clone()), changes).await?;
     }
-    Ok(format!(
-        "{}\n",
-        tokens::create(leader, name, TokenScope::Bot).await?
-    ))
+    tokens::ensure(leader, &name, TokenScope::Bot, changes).await
 }
 
-async fn set(leader: &Leader, profile: Profile) -> anyhow::Result<HubDone> {
-    let known = find(leader, &profile.nick).await?;
-    let known = known.with_context(|| format!("there is no bot {}", profile.nick))?;
-    put(leader, &profile.with_token(known.token)).await
-}
-
-async fn put(leader: &Leader, bot: &HubBot) -> anyhow::Result<HubDone> {
+/// Replaces the `known` bot, unless it is equal.
+async fn put(
+    leader: &Leader,
+    known: Option<&HubBot>,
+    bot: &HubBot,
+    changes: &Changes,
+) -> anyhow::Result<Option<HubDone>> {
+    let fields = |bot: &HubBot| {
+        let commands = bot
+            .commands
+            .iter()
+            .map(|(name, help)| (format!("command {name}"), help.clone()));
+        let own = [("nick", &bot.nick), ("description", &bot.description)];
+        BTreeMap::from_iter(commands.chain(own.map(|(field, value)| (field.to_owned(), value.clone()))))
+    };
+    let (of, before) = (format!("bot {}", bot.nick), known.map(fields).unwrap_or_default());
+    if !changes.are_due(Difference::between(&of, &before, &fields(bot))) {
+        return Ok(None);
+    }
     leader
         .ask(|client, _| async move { client.put_hub_bot(bot).await })
         .await
+        .map(Some)
 }
 
 async fn find(leader: &Leader, nick: &str) -> anyhow::Result<Option<HubBot>> {
     let bots: Vec<HubBot> = leader
-        .ask(|client, _| async move { client.hub_bots().await })
+        .read(|client| async move { client.hub_bots().await })
         .await?;
     let mut bots = bots.into_iter();
     Ok(bots.find(|bot| fold_nick(&bot.nick, false) == fold_nick(nick, false)))
@@ -131,7 +156,7 @@ fn token_name(nick: &str) -> String {
     format!("bot-{part}-{}", hex::encode(&Sha256::digest(nick)[..4]))
 }
 
-fn render(bots: &[HubBot]) -> String {
+pub(super) fn render(bots: &[HubBot]) -> String {
     let row = |bot: &HubBot| {
         let commands = Vec::from_iter(bot.commands.keys().map(|name| format!("!{name}")));
         [

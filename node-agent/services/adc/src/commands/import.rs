@@ -15,7 +15,9 @@ use adc_core::session::bot::ban_target;
 use admin_client::ClientError;
 use admin_client::leader::Leader;
 use anyhow::{Context as _, ensure};
+use cli::change::Changes;
 use cli::output;
+use operator_api::admin::Difference;
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::admin::hub::{HubAccount, HubBan, HubImport, HubOrder};
 
@@ -42,7 +44,12 @@ pub(super) struct Args {
 }
 
 /// Reads the files, sends their entries to the leader, and prints the report. Fails if an entry was left out.
-pub(super) async fn run(leader: &Leader, args: &Args) -> anyhow::Result<()> {
+pub(super) async fn run(
+    leader: &Leader,
+    args: &Args,
+    changes: &Changes,
+) -> anyhow::Result<std::process::ExitCode> {
+    let is_dry_run = args.dry_run || changes.check;
     let mut found = Found::at(jiff::Timestamp::now().as_second());
     for file in &args.files {
         read(&mut found, file, args.levels).with_context(|| format!("reading {}", file.display()))?;
@@ -51,17 +58,29 @@ pub(super) async fn run(leader: &Leader, args: &Args) -> anyhow::Result<()> {
     let request = &HubImport {
         accounts: std::mem::take(&mut found.accounts),
         bans: std::mem::take(&mut found.bans),
-        dry_run: args.dry_run,
+        dry_run: is_dry_run,
     };
     let report = leader
         .ask(|client, _| async move { client.hub_import(request).await })
         .await?;
     let mut imported = report.imported;
-    let (added, unchanged) = add_timed_bans(leader, &mut found, args.dry_run).await?;
+    let (added, unchanged) = add_timed_bans(leader, &mut found, is_dry_run).await?;
     (imported.bans, imported.unchanged) = (imported.bans + added, imported.unchanged + unchanged);
-    let forbidden = forbid_nicks(leader, &mut found, args.dry_run).await?;
+    let forbidden = forbid_nicks(leader, &mut found, is_dry_run).await?;
 
-    let (mut out, verb) = (output::stdout(), if args.dry_run { "would add" } else { "added" });
+    let verb = if is_dry_run { "would add" } else { "added" };
+    // With --check or --json, the report goes to standard error.
+    let mut out: Box<dyn std::io::Write> = match changes.are_wanted() {
+        true => Box::new(output::stderr()),
+        false => Box::new(output::stdout()),
+    };
+    for (field, count) in [
+        ("accounts", imported.accounts),
+        ("bans", imported.bans),
+        ("forbiddenNicks", forbidden.len()),
+    ] {
+        changes.note((count > 0).then(|| Difference::new("hub", field, None, Some(format!("{count} more")))));
+    }
     for HubAccount { nick, class } in report.privileged {
         writeln!(out, "{verb} the {class} {}", base::printable(&nick))?;
     }
@@ -89,7 +108,7 @@ pub(super) async fn run(leader: &Leader, args: &Args) -> anyhow::Result<()> {
         "{verb} {accounts} accounts and {bans} bans; the hub already had {unchanged} entries"
     )?;
     ensure!(conflicts.is_empty(), "{} entries were left out", conflicts.len());
-    Ok(())
+    changes.finish()
 }
 
 /// Adds the entries of one file, whose content tells its format.

@@ -2,6 +2,7 @@
 
 mod activities;
 mod bots;
+mod differences;
 mod import;
 mod users_file;
 

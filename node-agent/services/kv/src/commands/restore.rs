@@ -39,7 +39,7 @@ pub(super) async fn run(
     client: &Client,
     keys: operator_api::config::GroupKeys,
     args: &CopyArgs,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<std::process::ExitCode> {
     let part = Part::read(
         &args.from,
         keys,
@@ -66,7 +66,7 @@ pub(super) async fn run(
     while let Some((name, outcome)) = writes.next().await {
         tally.add(name, outcome)?;
     }
-    tally.conclude()
+    tally.conclude(&args.changes)
 }
 
 /// Each selected key of the archived moment with its value and its expiry, in key order.

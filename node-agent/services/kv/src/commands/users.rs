@@ -1,17 +1,20 @@
 //! `quorate-agent kv user`: the users of etcd's Auth API, each with a role of its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use cli::change::Changes;
 use cli::output;
 use kv_core::auth::ROOT;
 use kv_core::etcd::{End, Span};
 use kv_server::server::CA_PATH;
+use operator_api::admin::Difference;
 use serde_json::{Value, json};
 
 use super::Args;
@@ -30,6 +33,8 @@ pub(super) enum Command {
     Rm {
         /// The user's name.
         name: String,
+        #[command(flatten)]
+        changes: Changes,
     },
 }
 
@@ -52,36 +57,38 @@ pub(super) struct Add {
     /// Where to save the certificate of the CA that the store has made.
     #[arg(long, value_name = "FILE", default_value = "quorate-ca.pem")]
     save_ca: PathBuf,
+    #[command(flatten)]
+    changes: Changes,
 }
 
-pub(super) async fn run(store: &Store, command: &Command, args: &Args) -> anyhow::Result<()> {
+pub(super) async fn run(store: &Store, command: &Command, args: &Args) -> anyhow::Result<ExitCode> {
     let users = names(store, "user").await?;
-    let lines = match command {
+    match command {
         Command::Add(add) => {
             let variables = add.run(store, &users, args.ca_file.as_deref()).await?;
-            let export =
-                |(name, value): (&&str, &String)| format!("export {name}='{}'", value.replace('\'', r"'\''"));
-            match args.json {
-                true => vec![json!(variables).to_string()],
-                false => variables.iter().map(export).collect(),
+            for (name, value) in &variables {
+                add.changes
+                    .say(format!("export {name}='{}'", value.replace('\'', r"'\''")))?;
             }
+            return add.changes.finish_with(json!(variables));
         }
-        Command::Ls if args.json => vec![json!(users).to_string()],
-        Command::Ls => users.iter().map(|name| base::printable(name)).collect(),
-        Command::Rm { name } => {
-            ensure!(users.contains(name), "there is no user {}", base::printable(name));
-            remove_role(store, name).await?;
-            call(store, "user/delete", json!({"name": name})).await?;
-            Vec::new()
+        Command::Ls if args.json => writeln!(output::stdout(), "{}", json!(users))?,
+        Command::Ls => users
+            .iter()
+            .try_for_each(|name| writeln!(output::stdout(), "{}", base::printable(name)))?,
+        Command::Rm { name, changes } => {
+            if changes.is_removal_due(&format!("user {name}"), users.contains(name))? {
+                remove_role(store, name).await?;
+                call(store, "user/delete", json!({"name": name})).await?;
+            }
+            return changes.finish();
         }
-    };
-    Ok(lines
-        .iter()
-        .try_for_each(|line| writeln!(output::stdout(), "{line}"))?)
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 impl Add {
-    /// Returns the variables of the environment. `users` are those that exist.
+    /// Returns the variables of the environment; none if nothing has changed. `users` are those that exist.
     async fn run(
         &self,
         store: &Store,
@@ -95,12 +102,12 @@ impl Add {
             "the name must not be empty, be `root`, or have a colon. For all rights, add --root"
         );
         ensure!(
-            !exists || self.replace,
+            !exists || self.replace || self.changes.are_wanted() && self.has_rights(store).await?,
             "the user {} exists: add --replace to give it a new password",
             base::printable(name)
         );
         ensure!(
-            !(exists && self.read_only && self.prefixes.is_empty()),
+            !(exists && self.replace && self.read_only && self.prefixes.is_empty()),
             "--read-only replaces the user's prefixes too: name them with --prefix, or all keys with --prefix ''"
         );
         ensure!(
@@ -108,6 +115,16 @@ impl Add {
             "this store admits clients without a password, and its first user would lock them out: create the users with \
              etcdctl, give each client its password, and then run `etcdctl auth enable`"
         );
+        let of = format!("user {name}");
+        let difference = match exists {
+            true => self
+                .replace
+                .then(|| Difference::new(&of, "password", Some("present".into()), Some("new".into()))),
+            false => Some(Difference::creation(&of)),
+        };
+        if !self.changes.are_due(difference) {
+            return Ok(BTreeMap::new());
+        }
         let ca_file = match (ca_file, store.has_own_ca) {
             (None, true) => Some(save_ca(store, &self.save_ca).await.map(|()| &*self.save_ca)?),
             (named, _) => named,
@@ -150,7 +167,35 @@ impl Add {
         }
         let role = role_of(&self.name);
         call(store, "role/add", json!({"name": role})).await?;
-        let all = self.prefixes.is_empty().then(String::new);
+        for permission in self.permissions() {
+            call(store, "role/grant", json!({"name": role, "perm": permission})).await?;
+        }
+        Ok(role)
+    }
+
+    /// Whether the user has exactly the rights that the flags ask for.
+    async fn has_rights(&self, store: &Store) -> anyhow::Result<bool> {
+        let role = if self.root {
+            ROOT.to_owned()
+        } else {
+            role_of(&self.name)
+        };
+        let has_role = call(store, "user/get", json!({"name": self.name})).await?["roles"] == json!([role]);
+        if self.root || !has_role {
+            return Ok(has_role);
+        }
+        // The gateway omits a field that has its default.
+        let fields = |permission: &Value| {
+            [("permType", "READ"), ("key", ""), ("range_end", "")]
+                .map(|(field, default)| permission[field].as_str().unwrap_or(default).to_owned())
+        };
+        let granted = call(store, "role/get", json!({"role": role})).await?;
+        let granted = BTreeSet::from_iter(granted["perm"].as_array().into_iter().flatten().map(fields));
+        Ok(granted == self.permissions().iter().map(fields).collect())
+    }
+
+    fn permissions(&self) -> Vec<Value> {
+        let (all, mut permissions) = (self.prefixes.is_empty().then(String::new), Vec::new());
         for prefix in self.prefixes.iter().chain(&all) {
             let span = Span::of_prefix(prefix.as_bytes());
             // etcd writes both "from the first key" and "to the last" as a zero byte.
@@ -164,14 +209,13 @@ impl Add {
             } else {
                 &[0]
             };
-            let permission = json!({
+            permissions.push(json!({
                 "permType": if self.read_only { "READ" } else { "READWRITE" },
                 "key": BASE64_STANDARD.encode(key),
                 "range_end": BASE64_STANDARD.encode(end),
-            });
-            call(store, "role/grant", json!({"name": role, "perm": permission})).await?;
+            }));
         }
-        Ok(role)
+        permissions
     }
 }
 

@@ -180,6 +180,7 @@ impl Adapter {
         handlers.add_method(endpoints::BOOT_DEVICE, self, Self::device);
         handlers.add_method(endpoints::EDIT_BOOT_DEVICES, self, Self::edit);
         handlers.add_method(endpoints::IGNORE_BOOT_IDENTIFIER, self, Self::ignore);
+        handlers.add_method(endpoints::IS_BOOT_IDENTIFIER_IGNORED, self, Self::ignores);
         handlers.add_method(endpoints::BOOT_PROFILES, self, Self::profiles);
         handlers.add_method(endpoints::BOOT_PROFILE, self, Self::profile);
         handlers.add_method(endpoints::PUT_BOOT_PROFILE, self, Self::put_profile);
@@ -231,6 +232,12 @@ impl Adapter {
         let device = found.ok_or_else(|| missing("device", call.name()))?;
         let problem = self.problem(&name, None).await;
         Ok(BootDevice { problem, ..device })
+    }
+
+    async fn ignores(self, call: Call, (): ()) -> Result<bool, FileError> {
+        let shared = input::parsed(call.name())?;
+        self.read(false, |state| state.inventory().is_ignored(&shared))
+            .await
     }
 
     async fn ignore(self, call: Call, (): ()) -> Result<(), FileError> {

@@ -192,8 +192,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             changes::import(&leader, (&root, &prefix), force, &changes).await?;
             return changes.finish();
         }
-        Command::Restore(copy) => restore::run(&leader, &copy).await?,
-        Command::Trash(command) => trash::run(&leader, command).await?,
+        Command::Restore(copy) => return restore::run(&leader, &copy).await,
+        Command::Trash(command) => return trash::run(&leader, command).await,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -58,6 +58,8 @@ pub(super) enum Command {
     Ignore {
         /// A UUID, or `serial:TEXT`.
         identifier: tftp_server::boot::Device,
+        #[command(flatten)]
+        changes: Changes,
     },
     /// Remove devices with their variables and assignments. The default profile then applies to them.
     Rm {
@@ -137,18 +139,26 @@ impl Command {
                 all,
                 changes,
             } => return resume(&leader, devices, all, &changes).await,
-            Self::Ignore { identifier } => {
-                let shared = &identifier.to_string();
-                leader
-                    .ask(|client, _| async move { client.ignore_boot_identifier(shared).await })
-                    .await?;
-                String::new()
+            Self::Ignore { identifier, changes } => {
+                return ignore(&leader, &identifier.to_string(), &changes).await;
             }
             Self::Rm { devices, changes } => return remove(&leader, devices, &changes).await,
         };
         output::stdout().write_all(text.as_bytes())?;
         Ok(ExitCode::SUCCESS)
     }
+}
+
+async fn ignore(leader: &Leader, shared: &str, changes: &Changes) -> anyhow::Result<ExitCode> {
+    let ignored = leader.ask(|client, _| async move { client.is_boot_identifier_ignored(shared).await });
+    let is_new = !changes.are_wanted() || !ignored.await?;
+    let difference = operator_api::admin::Difference::new(shared, "ignored", None, Some("yes".to_owned()));
+    if changes.are_due(is_new.then_some(difference)) {
+        leader
+            .ask(|client, _| async move { client.ignore_boot_identifier(shared).await })
+            .await?;
+    }
+    changes.finish()
 }
 
 async fn remove(leader: &Leader, devices: Vec<DeviceName>, changes: &Changes) -> anyhow::Result<ExitCode> {

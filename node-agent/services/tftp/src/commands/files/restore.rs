@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::ExitCode;
 
 use admin_client::ClientError;
 use admin_client::leader::Leader;
@@ -31,7 +32,7 @@ pub(super) struct RestoreArgs {
     force: bool,
 }
 
-pub(super) async fn run(leader: &Leader, args: &RestoreArgs) -> anyhow::Result<()> {
+pub(super) async fn run(leader: &Leader, args: &RestoreArgs) -> anyhow::Result<ExitCode> {
     let (copy, dir) = (&args.copy, cli::backup::scratch()?);
     let part = Part::read(
         &copy.from,
@@ -58,7 +59,7 @@ pub(super) async fn run(leader: &Leader, args: &RestoreArgs) -> anyhow::Result<(
         let kept = keep_rules(leader, part.read_rules()).await;
         kept.context("keeping the access rules of that moment (--ignore-removed-rules does without them)")?;
     }
-    carry_out(leader, (&plan, state(&part)?), dir.path(), args.force).await
+    carry_out(leader, (&plan, state(&part)?), dir.path(), args).await
 }
 
 /// Makes the group enforce these rules too, unless they are its own. A rule may have been removed together with its files.
@@ -82,8 +83,8 @@ async fn carry_out(
     leader: &Leader,
     (plan, archived): (&Plan<Option<String>>, &TftpState),
     dir: &Path,
-    is_forced: bool,
-) -> anyhow::Result<()> {
+    args: &RestoreArgs,
+) -> anyhow::Result<ExitCode> {
     let is_faulty = |error: &anyhow::Error| matches!(error.downcast_ref(), Some(ClientError::Refused { status, .. }) if *status == StatusCode::BAD_REQUEST);
     let (mut tally, mut refused, mut errors) = (Tally::default(), Vec::new(), Vec::new());
     for (path, (_, hash)) in plan {
@@ -92,7 +93,7 @@ async fn carry_out(
             continue;
         };
         let sender = archived.sender(&FilePath::try_new(path)?);
-        match store(leader, &source, path, (None, is_forced, sender)).await {
+        match store(leader, &source, path, (None, args.force, sender)).await {
             Err(error) if is_faulty(&error) && sender.is_none() => {
                 refused.push(ImportedFile {
                     path: FilePath::try_new(path)?,
@@ -110,7 +111,7 @@ async fn carry_out(
     for (path, error) in errors {
         tally.add(path, together.as_ref().map(drop).ok_or(error))?;
     }
-    tally.conclude()
+    tally.conclude(&args.copy.changes)
 }
 
 fn state(part: &Part) -> anyhow::Result<&TftpState> {

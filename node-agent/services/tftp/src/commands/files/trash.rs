@@ -2,17 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
+use std::process::ExitCode;
 
 use admin_client::leader::Leader;
 use anyhow::{Context as _, ensure};
 use base::printable;
 use clap::builder::NonEmptyStringValueParser;
+use cli::change::Changes;
 use cli::output::{stderr, stdout};
 use cli::{listing, table};
 use jiff::Timestamp;
 use operator_api::ServiceKind;
+use operator_api::admin::Difference;
 use operator_api::admin::trash::{TrashQuery, TrashSelection, TrashedFile, VERSIONS_MAX};
 use tftp_core::path::FilePath;
+use tftp_core::state::Actor;
 
 use super::{DIGEST_CHARS, any_bytes};
 
@@ -30,6 +34,8 @@ pub(super) enum Command {
     Undelete {
         #[command(flatten)]
         filter: Filter,
+        #[command(flatten)]
+        changes: Changes,
     },
     /// Delete versions in the trash for good.
     Purge {
@@ -38,16 +44,22 @@ pub(super) enum Command {
         /// Empty the whole trash.
         #[arg(long, conflicts_with = "Filter")]
         all: bool,
+        #[command(flatten)]
+        changes: Changes,
     },
     /// Let a source remove and replace the files in which it differs from the group. They go to the trash.
     Accept {
         /// The source's name.
         source: String,
+        #[command(flatten)]
+        changes: Changes,
     },
     /// Keep the files of a source that is not configured, as if they had been added by hand.
     Keep {
         /// The source's name.
         source: String,
+        #[command(flatten)]
+        changes: Changes,
     },
 }
 
@@ -68,51 +80,90 @@ pub(super) struct Filter {
     id: Option<u64>,
 }
 
-pub(super) async fn run(leader: &Leader, command: Command) -> anyhow::Result<()> {
-    let text = match &command {
+pub(super) async fn run(leader: &Leader, command: Command) -> anyhow::Result<ExitCode> {
+    match &command {
         Command::History { filter, json } => {
             let source = listing::source(leader, ServiceKind::Tftp).await?;
             let versions = list(&source, filter).await?;
-            if *json {
-                listing::json(&versions, source.is_stale())?
-            } else {
-                render(&versions)
-            }
+            let text = match json {
+                true => listing::json(&versions, source.is_stale())?,
+                false => render(&versions),
+            };
+            writeln!(stdout(), "{}", text.trim_end())?;
+            Ok(ExitCode::SUCCESS)
         }
-        Command::Undelete { filter } => undelete(leader, filter).await?,
-        Command::Purge { filter, all } => {
-            ensure!(
-                *all || *filter != Filter::default(),
-                "name a file, or give --prefix, --since, --id or --all"
-            );
-            let versions = list(leader, filter).await?;
-            ensure!(
-                *all || !versions.is_empty(),
-                "{NO_MATCH}. `files rm` moves a file to the trash"
-            );
-            for part in versions.chunks(VERSIONS_MAX) {
-                leader
-                    .ask(|client, _| async move { client.purge(&selection(part)).await })
-                    .await?;
-            }
-            format!("{} versions purged", versions.len())
-        }
-        Command::Accept { source } => {
+        Command::Undelete { filter, changes } => undelete(leader, filter, changes)
+            .await
+            .and_then(|()| changes.finish()),
+        Command::Purge { filter, all, changes } => purge(leader, filter, *all, changes).await,
+        Command::Accept { source, changes } => accept(leader, source, changes).await,
+        Command::Keep { source, changes } => keep(leader, source, changes).await,
+    }
+}
+
+async fn purge(leader: &Leader, filter: &Filter, all: bool, changes: &Changes) -> anyhow::Result<ExitCode> {
+    ensure!(
+        all || *filter != Filter::default(),
+        "name a file, or give --prefix, --since, --id or --all"
+    );
+    let versions = list(leader, filter).await?;
+    let removal = |old: &TrashedFile| Difference::removal(&format!("version {} of {}", old.id, old.path));
+    if changes.are_due(versions.iter().map(removal)) {
+        for part in versions.chunks(VERSIONS_MAX) {
             leader
-                .ask(|client, _| async move { client.accept_source(source).await })
+                .ask(|client, _| async move { client.purge(&selection(part)).await })
                 .await?;
-            format!(
-                "accepted: the group follows the source {source} at its next sync, and `files history` lists what that removes"
-            )
         }
-        Command::Keep { source } => {
-            leader
-                .ask(|client, _| async move { client.keep_source(source).await })
-                .await?;
-            format!("the files of the source {source} now stay until you remove them")
-        }
-    };
-    Ok(writeln!(stdout(), "{}", text.trim_end())?)
+    }
+    match versions.len() {
+        0 if !all => changes.say(format!("{NO_MATCH}. `files rm` moves a file to the trash"))?,
+        count => changes.say(format!("{count} versions purged"))?,
+    }
+    changes.finish()
+}
+
+/// Without a flag it always accepts, because a script may have changed the source before the group has noticed.
+async fn accept(leader: &Leader, source: &str, changes: &Changes) -> anyhow::Result<ExitCode> {
+    let imported = leader.ask(|client, _| async move { client.is_source_imported(source).await });
+    let differs = !changes.are_wanted() || !imported.await?;
+    let accepted = Difference::new(
+        &format!("source {source}"),
+        "differences",
+        None,
+        Some("accepted".to_owned()),
+    );
+    if changes.are_due(differs.then_some(accepted)) {
+        leader
+            .ask(|client, _| async move { client.accept_source(source).await })
+            .await?;
+        changes.say(format!(
+            "accepted: the group follows the source {source} at its next sync, and `files history` lists what that removes"
+        ))?;
+    }
+    changes.finish()
+}
+
+async fn keep(leader: &Leader, source: &str, changes: &Changes) -> anyhow::Result<ExitCode> {
+    let mut files = super::with_prefix(leader, "").await?;
+    files.retain(|file| file.source.as_deref() == Some(source));
+    let kept = files.iter().map(|file| {
+        Difference::new(
+            &format!("file {}", file.path),
+            "source",
+            file.source.clone(),
+            None,
+        )
+    });
+    if changes.are_due(kept) {
+        leader
+            .ask(|client, _| async move { client.keep_source(source).await })
+            .await?;
+    }
+    changes.say(format!(
+        "{} files of the source {source} now stay until you remove them",
+        files.len()
+    ))?;
+    changes.finish()
 }
 
 /// The SHA-256 of the version of `name` that has this ID.
@@ -125,16 +176,23 @@ pub(super) async fn content_of(leader: &Leader, name: &str, id: u64) -> anyhow::
     Ok(list(leader, &filter).await?.pop().context(NO_MATCH)?.sha256)
 }
 
-async fn undelete(leader: &Leader, filter: &Filter) -> anyhow::Result<String> {
+async fn undelete(leader: &Leader, filter: &Filter, changes: &Changes) -> anyhow::Result<()> {
     ensure!(
         *filter != Filter::default(),
         "name a file, or give --prefix, --since or --id"
     );
     let mut versions = list(leader, filter).await?;
+    ensure!(!versions.is_empty() || changes.are_wanted(), "{NO_MATCH}");
+    let name = filter.name.as_deref().map(FilePath::try_new).transpose()?;
+    let prefix = name.as_ref().map(FilePath::as_str).or(filter.prefix.as_deref());
+    let files = super::with_prefix(leader, prefix.unwrap_or_default()).await?;
+    let current = |old: &TrashedFile| {
+        let found = files.binary_search_by(|file| file.path.cmp(&old.path));
+        found.ok().map(|index| files[index].sha256.clone())
+    };
     if filter.name.is_none() && filter.since.is_none() && filter.id.is_none() {
         // A prefix alone undoes `files rm --prefix`. It must not roll back the files that are still there.
-        let current = super::with_prefix(leader, filter.prefix.as_deref().unwrap_or_default()).await?;
-        versions.retain(|old| current.binary_search_by(|file| file.path.cmp(&old.path)).is_err());
+        versions.retain(|old| current(old).is_none());
     }
     if filter.name.is_none() && filter.id.is_none() {
         // A device's own script wins over its later assignment, and could start an installation again.
@@ -146,8 +204,23 @@ async fn undelete(leader: &Leader, filter: &Filter) -> anyhow::Result<String> {
             )?;
         }
     }
-    let versions = one_of_each(versions, filter.since.is_some());
-    ensure!(!versions.is_empty(), "{NO_MATCH}");
+    let mut versions = one_of_each(versions, filter.since.is_some());
+    // A second run must not bring back what the first has replaced.
+    versions.retain(|old| {
+        current(old).as_ref() != Some(&old.sha256)
+            && (filter.id.is_some() || filter.since.is_some() || old.by != Actor::Undelete.to_string())
+    });
+    let difference = |old: &TrashedFile| {
+        Difference::new(
+            &format!("file {}", old.path),
+            "sha256",
+            current(old),
+            Some(old.sha256.clone()),
+        )
+    };
+    if !changes.are_due(versions.iter().map(difference)) {
+        return Ok(changes.say("0 files undeleted")?);
+    }
     let mut lost = 0;
     for part in versions.chunks(VERSIONS_MAX) {
         let done = leader
@@ -163,7 +236,7 @@ async fn undelete(leader: &Leader, filter: &Filter) -> anyhow::Result<String> {
         lost == 0,
         "{undeleted} files undeleted, but no reachable member has an intact copy of {lost} more: the trash gives way when a disk fills"
     );
-    Ok(format!("{undeleted} files undeleted"))
+    Ok(changes.say(format!("{undeleted} files undeleted"))?)
 }
 
 /// Keeps the oldest or the newest version of each file. `versions` must be sorted by age, oldest first.
