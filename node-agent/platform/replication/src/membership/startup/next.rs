@@ -187,6 +187,8 @@ fn incompatibility(own: &Introduction, seed: &str, other: &Introduction) -> Opti
 #[cfg(test)]
 mod model;
 #[cfg(test)]
+mod restore_model;
+#[cfg(test)]
 mod search;
 
 #[cfg(test)]
@@ -246,35 +248,6 @@ mod tests {
             &decide(1, None, [Ok(member(2, "")), Err("refused".to_owned())]),
             "m3:1: refused",
         );
-    }
-
-    #[test]
-    fn with_backups_only_their_one_holder_bootstraps_and_no_holder_joins_a_group() {
-        for (holders, own, group) in (0..8).flat_map(|holders| {
-            (1..=3).flat_map(move |own| [String::new(), GROUP.to_string()].map(|group| (holders, own, group)))
-        }) {
-            let holds = |number: usize| holders >> (number - 1) & 1 == 1;
-            let others = (1..=3).filter(|number| *number != own).map(|number| {
-                Ok(Introduction {
-                    has_backup: holds(number),
-                    ..member(number, &group)
-                })
-            });
-            let mut survey = seed_survey(own, None, others);
-            survey.own.has_backup = holds(own);
-            let step = next(Some(&survey), None);
-            let is_chosen = holders == 1 << (own - 1) || holders == 0 && own == 1;
-            assert_eq!(
-                matches!(step, Next::Bootstrap(_)),
-                is_chosen && group.is_empty(),
-                "{survey:?}"
-            );
-            assert_eq!(
-                matches!(step, Next::Join { .. }),
-                !holds(own) && !group.is_empty(),
-                "{survey:?}"
-            );
-        }
     }
 
     #[test]
