@@ -198,6 +198,9 @@ endpoints! {
         /// Deletes versions in the trash for good.
         PURGE: Post "/v1/trash/purge", GROUP, request_bytes_max = SELECTION_BYTES_MAX;
         fn purge(selection: &TrashSelection);
+        /// The names of the configured sources, whose files no command changes.
+        SOURCES: Get "/v1/sources", READ;
+        fn sources() -> Vec<String>;
         /// The IDs of the directories in which a source has seen the group's files.
         SOURCE_LOCATIONS: Get "/v1/sources/{name}/locations", READ;
         fn source_locations[name]() -> Vec<String>;

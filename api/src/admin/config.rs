@@ -119,7 +119,7 @@ pub struct EditConfig {
     pub named: BTreeSet<String>,
     /// With [`Writer::Apply`], each document of which an option is set is replaced whole.
     pub writer: Writer,
-    /// Whether the applied document is a member's whole file. It then replaces all documents that the commands own.
+    /// Whether the applied document is a member's whole file. Its `service` then supplies nothing unless it has an option.
     pub is_member_file: bool,
     /// Makes this writer the owner of the documents that it supplies.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -150,12 +150,15 @@ pub struct ConfigEdited {
     pub version: u64,
     /// Whether that is a new version.
     pub is_new: bool,
-    /// The changed options.
+    /// The changed options, and owners.
     pub changes: Vec<OptionChange>,
     /// What the change takes away or opens, such as `turns authentication off`.
     pub effects: Vec<String>,
     /// The options of a document that the request does not supply.
     pub kept: Origins,
+    /// What the request has supplied in vain.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// After a dry run: why the leader would refuse this writer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,

@@ -82,6 +82,14 @@ fn restore_is_checked_and_repeated_and_takes_no_folder_with_other_files() -> any
             );
             Ok(())
         };
+        for (into, part) in [("", "add the service's name"), ("adc", "belongs to a kv group")] {
+            let secret = machines.secret_file()?.display().to_string();
+            machines.cli_says(
+                &format!("restore --into /var/lib/quorate/{into} --secret-file {secret} --check {backup}"),
+                1,
+                part,
+            )?;
+        }
         says("--check", 3, "backup: none ->")?;
         ensure!(!machines.data(1).exists());
         machines.write_file(1, "kv/restore/notes", "mine")?;

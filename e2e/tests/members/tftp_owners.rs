@@ -48,6 +48,7 @@ fn source_takes_imported_names_and_keeps_a_differing_one_until_that_is_accepted(
         format!("files put {} edited", other.display()),
         "files rm edited".to_owned(),
     ] {
+        group.cli_says(&format!("{line} --check"), 1, "belongs to the file source `srv`")?;
         group.cli_says(&line, 1, "belongs to the file source `srv`")?;
     }
     let history: serde_json::Value = serde_json::from_str(&group.cli("files history edited --json")?)?;

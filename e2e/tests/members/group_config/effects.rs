@@ -7,17 +7,25 @@ fn try_for(machines: &Machines, time: &str, service: Value) -> anyhow::Result<(i
     change_with(machines, &format!("--try {time}"), json!({"service": service}))
 }
 
+fn command_says(
+    machines: &Machines,
+    (line, input): (&str, &Value),
+    code: i32,
+    parts: &[&str],
+) -> anyhow::Result<()> {
+    let (found, said) = command(machines, line, input)?;
+    ensure!(
+        found == code && parts.iter().all(|part| said.contains(part)),
+        "{line}: {found}: {said}"
+    );
+    Ok(())
+}
+
 #[test]
 fn apply_replaces_only_a_document_that_it_owns_and_warns_before_it_removes_a_rule() -> anyhow::Result<()> {
     on_three(refusing("^keys/"), |machines| {
-        let says = |line: &str, input: &Value, code, parts: &[&str]| {
-            let (found, said) = command(machines, line, input)?;
-            ensure!(
-                found == code && parts.iter().all(|part| said.contains(part)),
-                "{line}: {found}: {said}"
-            );
-            Ok(())
-        };
+        let says =
+            |line, input: &Value, code, parts: &[&str]| command_says(machines, (line, input), code, parts);
         let limit = json!({"service": {"filesMax": 77}});
         let owned = "the members' files own the service's options";
         says("config apply @", &limit, 1, &[owned, "--take-over"])?;
@@ -33,6 +41,13 @@ fn apply_replaces_only_a_document_that_it_owns_and_warns_before_it_removes_a_rul
             &file(refusing("^keys/")),
             0,
             &["version 1 is unchanged"],
+        )?;
+        let same = file(refusing("^keys/"));
+        says(
+            "config apply @ --take-over --check",
+            &same,
+            3,
+            &["the owner of the service's options"],
         )?;
         let quiet = json!({"logLevel": "warn", "service": {"filesMax": 77}});
         says(

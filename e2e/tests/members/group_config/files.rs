@@ -37,6 +37,7 @@ fn reload_tells_its_result_and_takes_over_only_with_the_flag() -> anyhow::Result
 
         apply(machines, rule("commanded"))?;
         let owned = "the commands own the service's options";
+        reload(1, rule("old"), "", 3, owned)?;
         reload(1, rule("new"), "", 1, owned)?;
         await_status(machines, 4, owned)?;
         reload(1, rule("new"), "--take-over", 3, "most members")?;
@@ -161,7 +162,7 @@ fn renewed_certificate_outlasts_an_apply_and_a_rollback() -> anyhow::Result<()> 
     let tls = json!({"certFile": "/var/lib/quorate/pem", "keyFile": "/var/lib/quorate/pem"});
     let hub = |motd: &str| Setup::adc().options(json!({"tls": tls, "motd": motd}));
     hub("old").virtual_ip().on_idle_machines(|machines| {
-        let issue = |year, numbers: &[usize]| {
+        let issue = |machines: &Machines, year, numbers: &[usize]| {
             let (mut params, key) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate()?);
             params.not_before = rcgen::date_time_ymd(year, 1, 1);
             let certificate = params.self_signed(&key)?;
@@ -170,8 +171,8 @@ fn renewed_certificate_outlasts_an_apply_and_a_rollback() -> anyhow::Result<()> 
             }
             anyhow::Ok(e2e::adc::tls::key_print(certificate.der()))
         };
-        issue(2020, &ALL)?;
-        let renewed = issue(2021, &[2])?;
+        issue(machines, 2020, &ALL)?;
+        let renewed = issue(machines, 2021, &[2])?;
         machines.start_all(ALL)?;
         machines.await_cli("status", 0, &renewed)?;
         for line in [
@@ -179,10 +180,25 @@ fn renewed_certificate_outlasts_an_apply_and_a_rollback() -> anyhow::Result<()> 
             "config rollback 1".to_owned(),
         ] {
             machines.configure(1, &file(hub("new")))?;
-            machines.cli_says(&line, 0, "and changes service.motd\n")?;
+            ensure!(
+                !machines
+                    .cli_says(&line, 0, "and changes service.motd")?
+                    .contains("service.tls")
+            );
             machines.cli_says("status", 0, &renewed)?;
         }
-        Ok(())
+        machines.cli_says(
+            &format!("config diff {CONFIG_FILE}"),
+            3,
+            "the group keeps its certificate",
+        )?;
+        issue(machines, 2999, &[3])?;
+        await_status(machines, 4, "the certificate becomes valid only in")?;
+        machines.await_cli("status", 0, &issue(machines, 2022, &[3])?)?;
+        machines.cli_says("config rollback --check", 1, "the members' files own")?;
+        machines
+            .cli_says("config rollback --take-over", 0, "and changes service.motd")
+            .map(drop)
     })
 }
 

@@ -78,7 +78,7 @@ enum Command {
     },
     /// Make this machine's member read its file again, and wait for the result.
     ///
-    /// Exit status: 0 if the file is in force, 3 if that needs the other members' files or a restart, and 1 if it is invalid,
+    /// Exit status: 0 if the file is in force, 3 if it differs, as while it waits for the other members' files or a restart, and 1 if it is invalid,
     /// held or ignored.
     Reload {
         /// The file with which that member runs, if this machine has several.

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use admin_client::endpoints::VersionQuery;
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError};
 use anyhow::{Context as _, ensure};
@@ -12,10 +13,10 @@ use futures::future::join_all;
 use member::config::effects;
 use operator_api::admin::Difference;
 use operator_api::admin::config::{
-    ApplyConfig, ConfigApplied, ConfigEdited, ConfigShown, EditConfig, OptionChange,
+    ApplyConfig, ConfigApplied, ConfigEdited, ConfigShown, EditConfig, OptionChange, Writer,
 };
-use operator_api::config::CERTIFICATE;
 use operator_api::config::group::{FILE_OPTIONS, GroupConfig};
+use operator_api::config::{CERTIFICATE, Document};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -86,6 +87,9 @@ pub(super) fn lines(change: &OptionChange) -> String {
 }
 
 pub(super) fn explain(preview: &ConfigEdited) -> std::io::Result<()> {
+    for note in &preview.notes {
+        writeln!(output::stderr(), "note: {}", printable(note))?;
+    }
     if !preview.kept.is_empty() {
         let kept = Vec::from_iter(preview.kept.keys().map(|option| printable(option))).join(", ");
         writeln!(
@@ -193,13 +197,32 @@ pub(super) async fn rollback(
         .last()
         .context("the group has no configuration to roll back: its members run from their own files")?
         .version;
-    let last_change = history.iter().rfind(|revision| !revision.changed.is_empty());
+    let last_change = history.iter().rfind(|revision| {
+        revision
+            .changed
+            .iter()
+            .any(|option| Document::of(option).is_some())
+    });
     let version =
         version.unwrap_or_else(|| last_change.map_or(1.max(current - 1), |revision| revision.version - 1));
     let (wanted, _) = newest(group, Some(version)).await?;
     // The current version may be unreadable, which is a reason to roll back.
-    if let Ok((current, _)) = newest(group, None).await {
+    if let Ok((current, member)) = newest(group, None).await {
         let mut preview = replacement(&current, &wanted.config);
+        let owners = member.config_origins(&VersionQuery { version: None }).await?;
+        let is_of_files = |document: &Document| {
+            let mut owners = owners.iter().filter(|(option, _)| document.has(option));
+            owners.any(|(_, writers)| writers.contains(&Writer::File))
+        };
+        let changed = preview
+            .changes
+            .iter()
+            .filter_map(|change| Document::of(&change.option));
+        // The leader decides too, but `--check` does not ask it.
+        preview.refusal = changed
+            .filter(|_| changes.check && !take_over)
+            .find(is_of_files)
+            .map(|document| format!("the members' files own {document}: edit those, or pass --take-over"));
         for option in ["service.tokensFile", "service.usersFile"] {
             if wanted.config.files.contains_key(option)
                 && wanted.config.files.get(option) != current.config.files.get(option)

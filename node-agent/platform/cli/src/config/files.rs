@@ -1,5 +1,6 @@
 //! `quorate-agent config reload` and `confirm`, which ask members to put their own files into force.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
@@ -77,8 +78,24 @@ pub(super) async fn confirm(group: &Leader) -> anyhow::Result<String> {
         confirm: true,
         ..FilesRequest::default()
     };
-    let mut obstacles = Vec::new();
-    for member in responding(group).await {
+    let (members, mut obstacles, mut held) = (responding(group).await, Vec::new(), BTreeSet::new());
+    for member in &members {
+        let refused = member
+            .apply_files(&FilesRequest::default())
+            .await
+            .unwrap_or_default()
+            .refused;
+        held.extend(refused.into_iter().filter(|why| why.contains("config confirm")));
+    }
+    for why in &held {
+        let why = why.split(". If you mean that").next().unwrap_or(why);
+        writeln!(output::stderr(), "held: {}", printable(why))?;
+    }
+    ensure!(
+        held.is_empty() || !output::is_interactive() || output::agrees("Continue?")?,
+        "nothing was changed"
+    );
+    for member in members {
         // A member of the previous release lacks the route.
         let outcome = member.apply_files(&asked).await.unwrap_or_default();
         if !outcome.changes.is_empty() {
@@ -87,10 +104,12 @@ pub(super) async fn confirm(group: &Leader) -> anyhow::Result<String> {
         obstacles.extend(outcome.refused.into_iter().chain(outcome.waiting));
     }
     let confirmed = group.ask(|client, _| async move { client.confirm_config().await });
-    let version = confirmed.await.map_err(|error| match obstacles.first() {
-        Some(why) => anyhow::anyhow!("no edit was released: {}", printable(why)),
-        None => error,
-    })?;
+    let version = confirmed
+        .await
+        .map_err(|error| match obstacles.first().filter(|_| !held.is_empty()) {
+            Some(why) => anyhow::anyhow!("no edit was released: {}", printable(why)),
+            None => error,
+        })?;
     Ok(format!("version {version} stays in force\n"))
 }
 

@@ -135,6 +135,9 @@ impl LiveConfig {
         wanted.options.insert(KIND.to_owned(), kind.name().into());
         // Members have always started with a flaw in their files, and raise an alarm for it.
         let next = self.validated(wanted, current, edit.writer == Writer::File)?;
+        if next.files.get(CERTIFICATE[1]) != current.files.get(CERTIFICATE[1]) {
+            certificate::expect_begun(&next, self.node().wall_ms())?;
+        }
         let admitted = request.admit(&next);
         Ok((next, admitted))
     }
@@ -274,10 +277,31 @@ impl LiveConfig {
                 "replaces a configuration that cannot be decrypted, with any access rules in it".to_owned(),
             );
         }
-        edited.kept = before.origins(&config);
+        let is_local = self.own().deployment() == Deployment::Local;
+        if let Some(owners) = admitted.as_ref().ok().filter(|_| !is_local) {
+            edited
+                .changes
+                .extend(before.handovers(&current, (owners, &config)));
+        }
+        let is_touched = |document: Document| {
+            let mut options = edit
+                .named
+                .iter()
+                .chain(edit.config.options.keys())
+                .chain(&changed);
+            options.any(|option| document.has(option))
+        };
+        edited.kept = before.origins(&config, is_local);
         edited.kept.retain(|option, _| {
-            edit.writer == Writer::Apply && !edit.named.contains(option) && !edit.config.has(option)
+            edit.writer == Writer::Apply
+                && config.has(option)
+                && !Document::of(option).is_some_and(is_touched)
         });
+        if certificate::is_newer(&config, &edit.config) {
+            edited
+                .notes
+                .push("the group keeps its certificate, which was issued later than this one".to_owned());
+        }
         if edit.dry_run {
             edited.refusal = admitted.err().map(|error| error.to_string());
             return Ok(edited);

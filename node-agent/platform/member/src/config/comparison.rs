@@ -72,6 +72,8 @@ pub struct Difference {
     unreadable: Option<String>,
     /// Why it needs a confirmation.
     held: Option<String>,
+    /// Whether only a reload of this machine confirms it. `config confirm` is meant for an edit that most members have.
+    needs_reload: bool,
     /// The request that commits it.
     pub request: EditConfig,
 }
@@ -120,9 +122,13 @@ impl Difference {
         let text = |why: &str| self.not_in_force(why);
         let is_agreed = self.vote.is_none() || tally.is_majority(self.is_urgent);
         let refusal = self.unreadable.clone().or_else(|| {
-            let why = self.held.as_ref().filter(|_| !asked.confirm)?;
+            let why = self
+                .held
+                .as_ref()
+                .filter(|_| !asked.confirm || self.needs_reload && !asked.reload)?;
             let remedy = match self.foreign {
                 Some(_) => "add --yes",
+                None if self.needs_reload => "run `quorate-agent config reload --yes` on this machine",
                 None => "run `quorate-agent config confirm`",
             };
             Some(format!("{why}. If you mean that, {remedy}"))
@@ -138,7 +144,7 @@ impl Difference {
                 let advice = "update them from `quorate-agent config show`";
                 match is_agreed {
                     true => Step::Refuse(text(&format!(
-                        "{advice}, or apply them with `quorate-agent config confirm`"
+                        "{advice}, or compare them with `config diff` and apply them with `config confirm`"
                     ))),
                     false => Step::Wait(text(advice)),
                 }
@@ -214,6 +220,7 @@ pub(super) fn compare(baseline: Option<Digests>, facts: &Facts<'_>) -> Compariso
         if foreign.map_or(!difference.options.is_empty(), |_| is_stated) {
             // One machine may renew a certificate, but only most may remove it.
             let decides_alone = facts.is_local || document.is_none() && is_stated;
+            difference.needs_reload = decides_alone && !facts.is_local;
             difference.vote = (!decides_alone).then_some(vote);
             facts.complete(&mut difference, &options, &unseen);
             found.differences.push(difference);

@@ -2,6 +2,7 @@
 
 use anyhow::Context;
 use operator_api::admin::config::{ConfigRevision, ConfigShown, OptionChange, Origins};
+use operator_api::config::Deployment;
 use operator_api::config::group::GroupConfig;
 use replication::ConfigVersion;
 
@@ -31,7 +32,7 @@ impl LiveConfig {
     pub fn origins(&self, version: Option<u64>) -> anyhow::Result<Origins> {
         let version = version.unwrap_or_else(|| self.node().config().borrow().version());
         let (config, owners) = self.or_own_files(&self.version(version)?)?;
-        Ok(owners.origins(&config))
+        Ok(owners.origins(&config, self.own().deployment() == Deployment::Local))
     }
 
     /// The versions that this member keeps, oldest first.
@@ -59,9 +60,15 @@ impl LiveConfig {
 
     /// The changes from the version `number` to the one in force; none if that one is no longer kept.
     pub fn changes_since(&self, number: u64) -> Vec<OptionChange> {
-        let (before, (_, now)) = (self.version(number).unwrap_or_default().config, self.in_force());
-        let both = before.as_ref().zip(now.config.as_ref());
-        both.map_or_else(Vec::new, |(before, now)| OptionChange::between(before, now))
+        let (before, (_, now)) = (self.version(number).unwrap_or_default(), self.in_force());
+        let Some((from, to)) = before.config.as_ref().zip(now.config.as_ref()) else {
+            return Vec::new();
+        };
+        [
+            OptionChange::between(from, to),
+            before.owners.handovers(from, (&now.owners, to)),
+        ]
+        .concat()
     }
 
     /// What stands for the configuration while the group has none.

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{bail, ensure};
-use operator_api::admin::config::{EditConfig, Origins, Writer};
+use operator_api::admin::config::{EditConfig, OptionChange, Origins, Writer};
 use operator_api::config::group::{GroupConfig, KIND, STORED};
 use operator_api::config::{CERTIFICATE, Document, Lapse};
 use serde::{Deserialize, Serialize};
@@ -87,17 +87,40 @@ impl Owners {
         self.began_with_files && !self.origins.keys().any(|option| self.is_commanded(option))
     }
 
-    /// The owner of each option that `config` sets, named by its usual writer.
-    pub(super) fn origins(&self, config: &GroupConfig) -> Origins {
-        let owner = |option: &String| {
+    /// The owner of each option that `config` sets, named by its usual writer. A document without options has its [`marker`].
+    pub(super) fn origins(&self, config: &GroupConfig, is_local: bool) -> Origins {
+        let is_empty = |document: &Document| !config.options.keys().any(|option| document.has(option));
+        let markers = Vec::from_iter(Document::ALL.into_iter().filter(is_empty).map(marker));
+        let owner = |option: &str| {
             let writer = match self.of(Document::of(option)?, config)? {
                 _ if config.is_managed => Writer::Operator,
-                Owner::Files => Writer::File,
-                Owner::Commands => Writer::Apply,
+                Owner::Files if !is_local => Writer::File,
+                _ => Writer::Apply,
             };
-            Some((option.clone(), [writer].into()))
+            Some((option.to_owned(), [writer].into()))
         };
-        config.options.keys().filter_map(owner).collect()
+        config
+            .options
+            .keys()
+            .map(String::as_str)
+            .chain(markers)
+            .filter_map(owner)
+            .collect()
+    }
+
+    /// The documents that have another owner in `next`. A free one counts only if none of its options changes.
+    pub(super) fn handovers(&self, config: &GroupConfig, next: (&Self, &GroupConfig)) -> Vec<OptionChange> {
+        let changed = next.1.changes(config);
+        let handover = |document: Document| {
+            let [from, to] = [self.of(document, config), next.0.of(document, next.1)];
+            let is_implied =
+                (from.is_none() || to.is_none()) && changed.iter().any(|option| document.has(option));
+            let [from, to] =
+                [from, to].map(|owner| owner.map(|owner| format!("{owner:?}").to_lowercase().into()));
+            let option = format!("the owner of {document}");
+            (from != to && !is_implied).then_some(OptionChange { option, from, to })
+        };
+        Document::ALL.into_iter().filter_map(handover).collect()
     }
 
     pub(super) fn record(&mut self, options: impl IntoIterator<Item = impl ToString>, writer: Writer) {
@@ -157,10 +180,13 @@ impl Request<'_> {
             .collect()
     }
 
-    /// Whether the request is about `document`. A section without options is about one that its writer owns or takes over.
+    /// Whether the request is about `document`. One that has nothing but an empty `service` is about that, if its writer owns it or
+    /// takes it over. Beside anything else, such as a certificate, that section only names the service.
     pub(super) fn supplies(&self, document: Document) -> bool {
-        let has_section =
-            self.edit.is_member_file || document == Document::Service && self.edit.named.contains(KIND);
+        let has_section = document == Document::Service
+            && self.edit.named.contains(KIND)
+            && self.named().is_empty()
+            && !self.edit.is_member_file;
         let is_owned =
             self.local.is_some() || self.owners.of(document, self.current) == Some(Owner::Commands);
         // `config apply` would empty the other owner's document.

@@ -87,7 +87,7 @@ impl LiveConfig {
             );
             ensure!(
                 next.rollback != Rollback::No,
-                "no change is being tried: see `quorate-agent config history`"
+                "no change is being tried, and no edit of the files is held: see `quorate-agent config history`"
             );
             next.rollback = Rollback::Confirmed;
             Ok(())

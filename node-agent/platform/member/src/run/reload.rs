@@ -93,11 +93,11 @@ impl Reloader {
             }
             for step in steps {
                 match step {
-                    Step::None | Step::Note(_) => {}
+                    Step::None => {}
                     Step::Submit => outcome
                         .waiting
                         .push("this member does not run the new version yet".to_owned()),
-                    Step::Wait(text) => outcome.waiting.push(text),
+                    Step::Wait(text) | Step::Note(text) => outcome.waiting.push(text),
                     Step::Refuse(text) | Step::Invalid(text) => outcome.refused.push(text),
                 }
             }

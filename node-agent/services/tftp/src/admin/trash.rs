@@ -15,6 +15,7 @@ impl Adapter {
         handlers.add_method(endpoints::TRASH, self, Self::trash);
         handlers.add_method(endpoints::UNDELETE, self, Self::undelete);
         handlers.add_method(endpoints::PURGE, self, Self::purge);
+        handlers.add_method(endpoints::SOURCES, self, Self::source_names);
         handlers.add_method(endpoints::SOURCE_LOCATIONS, self, Self::locations);
         handlers.add_method(endpoints::IS_SOURCE_IMPORTED, self, Self::imported);
         handlers.add_method(endpoints::ACCEPT_SOURCE, self, Self::accept);
@@ -49,6 +50,11 @@ impl Adapter {
     async fn purge(self, _: Call, selection: TrashSelection) -> Outcome<()> {
         self.check_own()?;
         Ok(self.files.purge(ids(selection)?).await.map_err(propose_error)?)
+    }
+
+    async fn source_names(self, _: Call, (): ()) -> Result<Vec<String>, FileError> {
+        self.check_leader().await?;
+        Ok(self.files.owners())
     }
 
     async fn locations(self, call: Call, (): ()) -> Result<Vec<String>, FileError> {

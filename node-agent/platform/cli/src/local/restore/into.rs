@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
-use member::config::machine::{self, Machine};
+use member::config::machine::{self, MACHINE_DIR, Machine};
 use member::staging::{Staged, Staging, backup_file};
 use operator_api::admin::Difference;
-use operator_api::config::GroupKeys;
+use operator_api::config::{GroupKeys, MemberConfig, ServiceKind};
 
 use super::{RestoreArgs, Verify};
 use crate::change::Changes;
@@ -38,13 +38,7 @@ pub(super) async fn run(
     let secret = machine.flatten().as_ref().map(Machine::secret);
     keys.0
         .extend(secret.as_ref().map(keys::secret::Secret::backup_key));
-    if let Some(own) = &own {
-        ensure!(
-            std::path::absolute(&own.data_dir)? == std::path::absolute(data_dir)?,
-            "that member's data directory is {}",
-            own.data_dir.display()
-        );
-    }
+    expect_data_dir(data_dir, own.as_ref(), None)?;
     let mut selection = args.selection(&keys);
     if let Some(selection) = &mut selection {
         selection.replaces_group = true;
@@ -79,6 +73,9 @@ pub(super) async fn run(
     };
     let backup = backup::load(&file)?;
     let service = backup::service_of(&backup.header)?;
+    if own.is_none() {
+        expect_data_dir(data_dir, None, Some(service))?;
+    }
     let built = member::service::agent().service(service)?;
     built.verify(&backup).context("decoding the backup's state")?;
     match &own {
@@ -102,4 +99,35 @@ pub(super) async fn run(
     changes.say(staged.backup)?;
     changes.say("start all members now, the others with empty data directories")?;
     changes.finish()
+}
+
+/// Fails if no member would find a backup of `service` in `data_dir`, because the group would then start empty. Without the
+/// member's `own` file, only the usual directories are known.
+fn expect_data_dir(
+    data_dir: &Path,
+    own: Option<&MemberConfig>,
+    service: Option<ServiceKind>,
+) -> anyhow::Result<()> {
+    let absolute = std::path::absolute(data_dir)?;
+    if let Some(own) = own {
+        ensure!(
+            std::path::absolute(&own.data_dir)? == absolute,
+            "that member's data directory is {}",
+            own.data_dir.display()
+        );
+        return Ok(());
+    }
+    let is_at = |name: &str| absolute == Path::new(MACHINE_DIR).join(name);
+    ensure!(
+        !is_at(""),
+        "a member's data directory is below {MACHINE_DIR}: add the service's name, or pass --config"
+    );
+    if let Some(service) = service {
+        ensure!(
+            ServiceKind::known().all(|other| other == service || !is_at(other.name())),
+            "the backup belongs to a {service} group: remove {}/restore, and restore into {MACHINE_DIR}/{service}",
+            data_dir.display()
+        );
+    }
+    Ok(())
 }

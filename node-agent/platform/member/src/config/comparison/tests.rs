@@ -220,6 +220,28 @@ fn applied_file_drops_no_rule_that_came_from_another_writer_by_omitting_it() {
 }
 
 #[test]
+fn applied_file_without_options_resets_them_only_if_it_has_nothing_else() {
+    let options = with(&[(LIMIT, 1)]);
+    let group = Group::of_files(&with(&[]))
+        .after(&command(Writer::Apply, &options, false))
+        .unwrap();
+    for (config, is_member_file, is_reset) in [
+        (&with(&[]), false, true),
+        (&with(&[]), true, false),
+        (&with(&[(TIMING, 1)]), false, false),
+        (&CERTIFICATES[0], false, false),
+    ] {
+        let mut edit = command(Writer::Apply, config, false);
+        (edit.named, edit.is_member_file) = ([KIND.to_owned()].into(), is_member_file);
+        assert_eq!(
+            group.after(&edit).unwrap().config.has(LIMIT),
+            !is_reset,
+            "{edit:?}"
+        );
+    }
+}
+
+#[test]
 fn edit_that_loses_something_by_absence_is_held() {
     let file = |option, content: Value| {
         let mut config = GroupConfig::default();
@@ -379,7 +401,7 @@ impl Site {
             );
         }
         assert!(
-            asked.confirm || issue_of(&next.config) >= issue_of(&before.config),
+            asked.confirm && asked.reload || issue_of(&next.config) >= issue_of(&before.config),
             "seed {seed}: files have brought back an older certificate"
         );
         self.group = next;
@@ -507,7 +529,7 @@ impl Site {
             7 => install(&mut self.machines[one].files, issue),
             8 => self.edit_limit(one, fresh),
             _ => self.settle(FilesRequest {
-                reload: true,
+                reload: random.random_bool(0.7),
                 take_over: random.random_bool(0.7),
                 confirm: random.random_bool(0.5),
             }),

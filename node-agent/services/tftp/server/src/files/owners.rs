@@ -81,6 +81,12 @@ impl<G: Group> FilesOf<G> {
         self.inner.ownership.lock().0 = owners;
     }
 
+    /// The names of the configured sources.
+    #[must_use]
+    pub fn owners(&self) -> Vec<String> {
+        self.inner.ownership.lock().0.keys().cloned().collect()
+    }
+
     /// Why a command, or a client's upload, may not change this file; `None` if it may.
     #[must_use]
     pub fn owned_by_source(&self, path: &FilePath, is_upload: bool) -> Option<String> {

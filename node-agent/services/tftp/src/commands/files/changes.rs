@@ -1,6 +1,6 @@
 //! `quorate-agent files put`, `import` and `rm`, which can be checked and repeated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::Path;
 
@@ -35,6 +35,23 @@ async fn stored(leader: &Leader, name: &str) -> anyhow::Result<Option<String>> {
     head.await
 }
 
+/// For `--check`: fails as the command would if a source owns one of the `changed` names, which all have `prefix`.
+async fn expect_unowned(leader: &Leader, prefix: &str, changed: &BTreeSet<&str>) -> anyhow::Result<()> {
+    let sources = leader
+        .ask(|client, _| async move { client.sources().await })
+        .await?;
+    for FileInfo { path, source, .. } in with_prefix(leader, prefix.trim_start_matches('/')).await? {
+        if let Some(source) =
+            source.filter(|source| sources.contains(source) && changed.contains(path.as_str()))
+        {
+            anyhow::bail!(printable(&format!(
+                "{path} belongs to the file source `{source}`: change the file there"
+            )));
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn put(
     leader: &Leader,
     (file, name): (&Path, &str),
@@ -47,6 +64,9 @@ pub(super) async fn put(
             .await
             .with_context(|| format!("reading {}", file.display()))?;
         let found = difference(name, former.as_deref(), Some(&own));
+        if found.is_some() && changes.check {
+            expect_unowned(leader, name, &[name.trim_start_matches('/')].into()).await?;
+        }
         if found.is_none() || changes.check {
             changes.note(found);
             return Ok(changes.say(format_args!("{} is unchanged", printable(name)))?);
@@ -75,13 +95,16 @@ pub(super) async fn import(
                 .iter()
                 .map(|file| (file.path.as_str(), file.sha256.as_str())),
         );
-        for file in import::find(root, prefix).await?.files {
-            let (name, own) = (file.path.as_str(), digest_of(file.source).await?);
-            changes.note(difference(name, known.get(name).copied(), Some(&own)));
+        let (files, mut changed) = (import::find(root, prefix).await?.files, BTreeSet::new());
+        for file in &files {
+            let (name, own) = (file.path.as_str(), digest_of(file.source.clone()).await?);
+            let found = difference(name, known.get(name).copied(), Some(&own));
+            changed.extend(found.is_some().then_some(name));
+            changes.note(found);
         }
-    }
-    if changes.check {
-        return Ok(());
+        if changes.check {
+            return expect_unowned(leader, "", &changed).await;
+        }
     }
     let imported = import::import_into(leader, root, prefix, (None, is_forced)).await?;
     warn(&imported.warnings)?;
@@ -121,6 +144,18 @@ pub(super) async fn rm(
                 None
             },
         ));
+    }
+    if changes.check {
+        let changed = files
+            .iter()
+            .map(|(name, _)| name.trim_start_matches('/'))
+            .collect();
+        expect_unowned(
+            leader,
+            prefix.filter(|_| names.is_empty()).unwrap_or_default(),
+            &changed,
+        )
+        .await?;
     }
     let mut removed = 0;
     for (name, sha256) in &files {
