@@ -1,6 +1,6 @@
 //! The command line with the commands of all services.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use member::service::Invocation;
@@ -152,21 +152,26 @@ fn file_refuses_the_archive_flags_that_would_change_its_result() {
 }
 
 /// A subcommand's argument shadows a global one of the same name, which clap's own assertions miss. Reading the
-/// global one then panics, because the types differ.
+/// global one then panics, unless both are plain flags.
 #[test]
 fn no_argument_takes_the_place_of_a_global_one() {
-    fn check(command: &clap::Command, globals: &BTreeSet<&str>) {
+    fn check(command: &clap::Command, globals: &BTreeMap<&str, bool>) {
         let mut below = globals.clone();
         for argument in command.get_arguments() {
             let id = argument.get_id().as_str();
-            assert!(!globals.contains(id), "`{id}` of `{}`", command.get_name());
+            let is_flag = matches!(argument.get_action(), clap::ArgAction::SetTrue);
+            assert!(
+                globals.get(id).is_none_or(|global| *global && is_flag),
+                "`{id}` of `{}`",
+                command.get_name()
+            );
             if argument.is_global_set() {
-                below.insert(id);
+                below.insert(id, is_flag);
             }
         }
         for command in command.get_subcommands() {
             check(command, &below);
         }
     }
-    check(&command_line(), &BTreeSet::new());
+    check(&command_line(), &BTreeMap::new());
 }
