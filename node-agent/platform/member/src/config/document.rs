@@ -26,7 +26,7 @@ pub struct ValidFile {
     pub named: BTreeSet<String>,
     /// Whether it is a member's whole file.
     pub is_member_file: bool,
-    /// See [`machine_settings`].
+    /// Its settings that no command changes, such as `logLevel`.
     pub machine: Options,
     /// What the file states, but the group does not store.
     pub warnings: Vec<String>,
