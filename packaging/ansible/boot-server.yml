@@ -2,14 +2,18 @@
 #
 #   ansible-playbook --become --inventory 10.0.0.1, boot-server.yml [--check]
 #
-# A second run changes nothing, and installs no machine again. To install one again, raise its `installation`.
+# If the members' files state the service's options, copy those into `quorate_options`, and add
+# `--extra-vars quorate_take_over=true` once. A second run changes nothing, and installs no machine again.
+# To install one again, raise its `installation`.
 - name: Set up the boot server
   hosts: all
   gather_facts: false
   vars:
     quorate_agent: quorate-agent
     quorate_directory: /srv/tftp
-    # All of the service's options. The playbook takes them over from the members' files, and resets any other.
+    # A takeover also resets omitted options that close access, so it must be asked for.
+    quorate_take_over: false
+    # All of the service's options.
     quorate_options:
       kind: tftp
       http: {listen: "0.0.0.0:80"}
@@ -51,7 +55,9 @@
 
         - name: Apply the source and the rules
           ansible.builtin.command:
-            argv: "{{ [quorate_agent, 'config', 'apply', '--yes', '--take-over', '-m', 'Ansible', options.path] + quorate_flags }}"
+            argv: >-
+              {{ [quorate_agent, 'config', 'apply', '--yes', '-m', 'Ansible', options.path] + quorate_flags
+                 + (['--take-over'] if quorate_take_over | bool else []) }}
           register: result
           failed_when: &failed result.rc not in [0, 3]
           changed_when: &changed result.rc in [0, 3] and (result.stdout | from_json).changed

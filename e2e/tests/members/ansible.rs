@@ -45,8 +45,12 @@ fn playbook_is_checked_applied_repeated_and_reverted_and_installs_once() -> anyh
         let state =
             || ["config history", "devices ls --json", "files ls"].map(|line| machines.cli(line).ok());
         let empty = state();
-        ensure!(play(machines, &["--check"], &same)? == 4 && state() == empty);
-        ensure!(play(machines, &[], &same)? == 4);
+        let refused = play(machines, &[], &same);
+        ensure!(refused.is_err_and(|error| error.to_string().contains("the members' files own")));
+        let first = json!({"quorate_take_over": true});
+        std::fs::remove_dir(machines.disk(1).join("srv"))?;
+        ensure!(play(machines, &["--check"], &first)? == 4 && state() == empty);
+        ensure!(play(machines, &[], &first)? == 4);
         ensure!(may_start(&ticket(&server, "525400000001__")?, &server)?);
 
         let installed = state();
