@@ -168,9 +168,7 @@ impl FileStore for Adapter {
                 ..TemplateRequest::new(&asked.name, asked.from, Some(server))
             };
             let asked = (&request, asked.user.as_deref());
-            let Preview { file, rendered } = naming
-                .preview((&self.files, &self.replica), asked, &mut note)
-                .await;
+            let Preview { file, rendered } = naming.preview(&self.files, asked, &mut note).await;
             let rendered = rendered.map(|bytes| {
                 let shown = bytes.len().min(RENDERED_BYTES_MAX);
                 if shown < bytes.len() {

@@ -20,7 +20,7 @@ use tftp_core::state::{ContentHash, TftpState};
 use tftp_server::boot::inventory::{Change, Declared, DeviceName, Edited, Profile, Refusal, Start};
 use tftp_server::boot::{Boot, DEVICES, Device, Identity, Mac, PROFILES, ProfileName};
 use tftp_server::files::BootError;
-use tftp_server::rules::boot::BootFault;
+use tftp_server::rules::boot::{BootFault, ProfileBoot};
 use tftp_server::rules::template::TemplateRequest;
 use tftp_server::rules::templates::TRIAL_TIME_MAX;
 use tokio::time::Instant;
@@ -154,16 +154,16 @@ impl Adapter {
             Some((name.clone(), profile.clone(), identity))
         })?;
         let here = Ipv4Addr::LOCALHOST.into();
-        let request = TemplateRequest::new(&name.script_path(), here, Some(here));
-        let naming = self.controls.settings().naming.clone();
-        let boot = Boot {
-            identity,
-            ticket: None,
+        let ticket = None;
+        let asked = ProfileBoot {
+            naming: &self.controls.settings().naming,
+            files: &self.files,
+            name: &name,
+            profile: &profile,
+            boot: Some(&Boot { identity, ticket }),
+            request: &TemplateRequest::new(&name.script_path(), here, Some(here)),
         };
-        match naming
-            .prepare_profile(&self.files, (&name, &profile), Some(&boot), &request)
-            .await
-        {
+        match asked.cmdline().await {
             Err(BootFault::Faulty(why)) => Some(why),
             Ok(cmdline) if profile.loader == tftp_server::boot::inventory::Loader::Shim => {
                 let words = tftp_server::boot::grub::words(&cmdline.to_string());

@@ -32,15 +32,11 @@ pub(super) fn naming(
     let map_file = map_file.transpose().map_err(|reason| anyhow!(reason))?;
     let rules = tftp.names.iter().map(rule).collect::<anyhow::Result<_>>();
     let rules = rules.context("tftp option names")?;
-    let admitted = tftp
-        .names
-        .iter()
-        .map(|rule| rule.users.clone().unwrap_or_default());
-    let names = Names::new(rules).with_users(admitted.collect());
     let users = users_file
         .map(|file| Reloadable::load("users file", vec![file], |contents| Users::parse(&contents[0])));
     let users = users.transpose().map_err(|reason| anyhow!(reason))?;
-    let mut naming = Naming::new(map_file, names, tftp.ignore_case).with_users(users);
+    let mut naming = Naming::new(map_file, Names::new(rules), tftp.ignore_case);
+    naming.users = users;
     naming.web = tftp.http.as_ref().map(|http| WebPort {
         listen: http.listen,
         has_tls: http.tls.is_some(),
@@ -71,6 +67,7 @@ fn rule(rule: &NameRule) -> anyhow::Result<tftp_server::rules::names::NameRule> 
             .parse()
             .with_context(|| format!("the pattern `{}`", rule.pattern))?,
         from: networks(&rule.from)?,
+        users: rule.users.clone().unwrap_or_default(),
         action: match &rule.to {
             _ if rule.refuse => Action::Refuse,
             Some(names) => Action::Try(names.clone()),

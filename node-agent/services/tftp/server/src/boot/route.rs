@@ -48,6 +48,12 @@ pub enum Generated {
     Ended(Confirmation, bool),
 }
 
+impl Route {
+    const fn to(name: String, generated: Option<Generated>) -> Self {
+        Self { name, generated }
+    }
+}
+
 impl Generated {
     /// Whether success tells the machine something, so that no other file may be served instead.
     #[must_use]
@@ -61,10 +67,8 @@ impl Generated {
 pub fn route(state: &TftpState, name: &str) -> Option<Route> {
     let (boot, rest) = split(name)?;
     let identity = boot.as_ref().map(|boot| boot.identity.clone());
-    let (name, (first, last)) = (
-        without_ticket(&format!("{ROOT}{rest}")),
-        rest.split_once('/').unwrap_or((rest, "")),
-    );
+    let name = without_ticket(&format!("{ROOT}{rest}"));
+    let (first, last) = rest.split_once('/').unwrap_or((rest, ""));
     let text = |text: &str| Some(Generated::Text(text.to_owned()));
     let generated = match first {
         "select" => return Some(select(state, Identity::parse(last)?)),
@@ -80,7 +84,10 @@ pub fn route(state: &TftpState, name: &str) -> Option<Route> {
             _ => text(RECEIPT),
         },
         grub::CONFIG => return Some(select_for_grub(state, identity?)),
-        "profiles" => return profile_file(state, last, boot).or_else(|| viewed(identity, name)),
+        "profiles" => match profile_file(state, &format!("{ROOT}{rest}"), boot) {
+            Some(route) => return Some(route),
+            None => None,
+        },
         _ if state.version(&name).is_some() => None,
         _ if name == START => text(script::START),
         grub::START => text(&grub::start()),
@@ -90,10 +97,8 @@ pub fn route(state: &TftpState, name: &str) -> Option<Route> {
             .map(Generated::Text),
         _ => None,
     };
-    match generated {
-        Some(_) => Some(Route { name, generated }),
-        None => viewed(identity, name),
-    }
+    // An ordinary file has a route only if it was requested below `for/IDENTITY/`.
+    (generated.is_some() || identity.is_some()).then_some(Route { name, generated })
 }
 
 /// The names under which machines request this stored file, if it is attached to a profile.
@@ -162,38 +167,17 @@ fn in_profile<'a>(
     Some((name, profile, file))
 }
 
-/// The route to an ordinary file, if it was requested below `for/IDENTITY/`.
-fn viewed(identity: Option<Identity>, name: String) -> Option<Route> {
-    identity.map(|_| Route {
-        name,
-        generated: None,
-    })
-}
-
 fn select(state: &TftpState, identity: Identity) -> Route {
     let name = match effective_choice(state, &identity) {
-        Choice::Script(device) => {
-            return Route {
-                name: device.script_path(),
-                generated: None,
-            };
-        }
-        Choice::Unknown if state.version(LOCAL).is_some() => {
-            return Route {
-                name: LOCAL.to_owned(),
-                generated: None,
-            };
-        }
+        Choice::Script(device) => return Route::to(device.script_path(), None),
+        Choice::Unknown if state.version(LOCAL).is_some() => return Route::to(LOCAL.to_owned(), None),
         Choice::Unknown | Choice::Local | Choice::RaspberryPi | Choice::Held(_) | Choice::Conflict(_) => {
             LOCAL.to_owned()
         }
         _ if state.boot_choice(&identity) == Choice::Unknown => Device::Default.script_path(),
         Choice::Always(_) | Choice::Once(..) => Device::Mac(identity.mac).script_path(),
     };
-    Route {
-        name,
-        generated: Some(Generated::Selection(identity)),
-    }
+    Route::to(name, Some(Generated::Selection(identity)))
 }
 
 fn select_for_grub(state: &TftpState, identity: Identity) -> Route {
@@ -202,25 +186,13 @@ fn select_for_grub(state: &TftpState, identity: Identity) -> Route {
         Choice::Always(profile) | Choice::Once(profile, _) => profile.script_path(),
         _ => LOCAL.to_owned(),
     };
-    Route {
-        name,
-        generated: Some(Generated::GrubSelection(identity, choice)),
-    }
+    Route::to(name, Some(Generated::GrubSelection(identity, choice)))
 }
 
 fn profile_file(state: &TftpState, path: &str, boot: Option<Boot>) -> Option<Route> {
-    let (name, file) = path.split_once('/')?;
-    let name: ProfileName = name.parse().ok()?;
-    let (profile, is_stored) = (
-        state.inventory().profile(&name),
-        state.version(&name.script_path()).is_some(),
-    );
-    let script = |generated| {
-        Some(Route {
-            name: name.script_path(),
-            generated: Some(generated),
-        })
-    };
+    let (name, profile, file) = in_profile(state, path)?;
+    let is_stored = state.version(&name.script_path()).is_some();
+    let script = |generated| Some(Route::to(name.script_path(), Some(generated)));
     match file {
         ONCE_SCRIPT if is_stored => script(Generated::Text(script::script_profile(PROFILE_SCRIPT))),
         PROFILE_SCRIPT if is_stored => None,

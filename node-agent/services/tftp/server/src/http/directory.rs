@@ -38,15 +38,11 @@ impl HttpServer {
         };
         let login = authenticate(&settings.naming, request);
         let (entries, is_cut) = self.entries(&name, |path, rest| {
-            let asked = NameRequest {
-                name: &format!("{}/{rest}", request.name.trim_end_matches('/')),
-                client,
-                writes: false,
-                is_http: true,
-            };
+            let name = format!("{}/{rest}", request.name.trim_end_matches('/'));
+            let asked = NameRequest::read(&name, client, true);
             let named = self
                 .replica
-                .local(|state| settings.naming.resolve_as(state, asked, &login, &mut |_| {}));
+                .local(|state| settings.naming.resolve(state, asked, &login, &[], &mut |_| {}));
             matches!(named, Resolution::File(file, _) if file == *path)
         });
         if !is_root && entries.is_empty() {

@@ -28,14 +28,9 @@ impl HttpServer {
     ) -> Result<Resolution, HttpResponse> {
         let login = authenticate(naming, request);
         let resolve = |name: &str| {
-            let asked = NameRequest {
-                name,
-                client,
-                writes: false,
-                is_http: true,
-            };
+            let asked = NameRequest::read(name, client, true);
             self.replica
-                .local(|state| naming.resolve_without(state, asked, &login, declined, &mut |_| {}))
+                .local(|state| naming.resolve(state, asked, &login, declined, &mut |_| {}))
                 .unless_uncached(|path| self.files.is_upstream(path))
         };
         let named = resolve(&request.name);

@@ -217,7 +217,7 @@ impl HttpServer {
         let login = authenticate(&settings.naming, request);
         let name = settings
             .naming
-            .of_upload_as(&settings.uploads, &request.name, client, &login);
+            .of_upload(&settings.uploads, &request.name, client, Some(&login));
         check_login(&login, request)?;
         let permitted = name.map(|(name, _)| settings.uploads.permit(&name, client));
         let (path, rule) = match permitted {

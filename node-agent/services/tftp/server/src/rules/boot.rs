@@ -6,7 +6,6 @@ use std::time::Duration;
 use base::error_chain;
 use bytes::Bytes;
 use tftp_core::path::FilePath;
-use tftp_core::state::ContentHash;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
@@ -18,7 +17,6 @@ use crate::boot::{Boot, Identity, ProfileName, Ticket, grub, variables};
 use crate::files::{BootError, BootReport, Files};
 use crate::rules::Naming;
 use crate::rules::template::TemplateRequest;
-use crate::rules::templates::RenderError;
 
 /// How long a machine's assignment waits for its identifiers to be recorded. A later boot records them otherwise.
 const OBSERVE_WAIT: Duration = Duration::from_secs(1);
@@ -48,6 +46,22 @@ pub struct WebPort {
     pub has_tls: bool,
 }
 
+/// A machine's request for the files of a profile.
+pub struct ProfileBoot<'a> {
+    /// The rules in force.
+    pub naming: &'a Naming,
+    /// The group's files.
+    pub files: &'a Files,
+    /// The profile's name.
+    pub name: &'a ProfileName,
+    /// The profile, which need not be stored yet.
+    pub profile: &'a Profile,
+    /// `None` if the requested name states no machine.
+    pub boot: Option<&'a Boot>,
+    /// What its templates see of the request.
+    pub request: &'a TemplateRequest,
+}
+
 impl Naming {
     /// Generates the response for the routed name `path`. Only with `may_confirm` does it use up a one-time boot.
     ///
@@ -64,51 +78,35 @@ impl Naming {
             Generated::Text(text) => text.clone(),
             Generated::Selection(identity) => {
                 observe(files, identity).await;
-                let nonce = uuid::Uuid::new_v4().as_u64_pair().1;
-                files.local(|state| script::selection(state, identity, nonce))
+                files.local(|state| script::selection(state, identity, nonce()))
             }
             Generated::GrubSelection(identity, choice) => {
                 self.grub_selection(files, identity, choice, request).await?
             }
-            Generated::Profile(name, boot) => {
-                let profile = stored_profile(files, name)?;
-                if profile.templates().next().is_some() {
-                    permit(files, (name, Part::Start), boot.as_ref())?;
+            Generated::Profile(name, boot) | Generated::Template(name, boot) => {
+                let (profile, boot) = (&stored_profile(files, name)?, boot.as_ref());
+                let asked = ProfileBoot {
+                    naming: self,
+                    files,
+                    name,
+                    profile,
+                    boot,
+                    request,
+                };
+                if matches!(generated, Generated::Template(..)) {
+                    asked.permit(Part::of(profile, path.as_str()))?;
+                    return asked.render(path, &mut Vec::new()).await;
                 }
-                let cmdline = self
-                    .prepare_profile(files, (name, &profile), boot.as_ref(), request)
-                    .await?;
-                match &profile.start {
-                    Start::Kernel { kernel, initrds, .. } => {
-                        script::kernel_profile(kernel, initrds, &cmdline)
-                    }
-                    Start::Script(name) => script::script_profile(name),
-                    Start::Nothing => {
-                        let why = format!(
-                            "the profile `{name}` has only a loader of its own, which iPXE cannot run"
-                        );
-                        return Err(BootFault::Faulty(why));
-                    }
-                }
-            }
-            Generated::Template(name, boot) => {
-                let profile = stored_profile(files, name)?;
-                permit(files, (name, Part::of(&profile, path.as_str())), boot.as_ref())?;
-                return self
-                    .render_attached(
-                        files,
-                        (path, (name, &profile)),
-                        boot.as_ref(),
-                        request,
-                        &mut Vec::new(),
-                    )
-                    .await;
+                asked.ipxe_script().await?
             }
             Generated::Receipt(Some(confirmation)) if may_confirm => {
                 confirm(files, confirmation, request.client).await?;
                 RECEIPT.to_owned()
             }
-            Generated::Ended(ticket, is_done) if may_confirm => end(files, ticket, *is_done).await?,
+            Generated::Ended(ticket, is_done) if may_confirm => {
+                record(files, BootReport::Ended(ticket.clone(), *is_done), "report").await?;
+                RECEIPT.to_owned()
+            }
             Generated::Receipt(_) | Generated::Ended(..) => {
                 let why = "only a GET with the ticket of its assignment confirms or ends a one-time boot";
                 return Err(BootFault::Refused(why.to_owned()));
@@ -129,26 +127,28 @@ impl Naming {
         request: &TemplateRequest,
     ) -> Result<String, BootFault> {
         observe(files, identity).await;
-        let nonce = uuid::Uuid::new_v4().as_u64_pair().1;
         let (name, ticket) = match choice {
             Choice::Always(name) => (name, None),
-            Choice::Once(name, generation) => (
-                name,
-                Some(Ticket {
-                    generation: *generation,
-                    nonce: files.local(|state| state.inventory().nonce(identity, nonce)),
-                }),
-            ),
+            &Choice::Once(ref name, generation) => {
+                let nonce = files.local(|state| state.inventory().nonce(identity, nonce()));
+                (name, Some(Ticket { generation, nonce }))
+            }
             Choice::Local | Choice::Held(_) | Choice::Conflict(_) => return Ok(grub::LOCAL.to_owned()),
             Choice::Unknown | Choice::RaspberryPi | Choice::Script(_) => {
                 return Ok(grub::UNASSIGNED.to_owned());
             }
         };
-        let (profile, identity) = (stored_profile(files, name)?, identity.clone());
-        let boot = Boot { identity, ticket };
-        let cmdline = self
-            .prepare_profile(files, (name, &profile), Some(&boot), request)
-            .await?;
+        let (profile, identity) = (&stored_profile(files, name)?, identity.clone());
+        let boot = Some(&Boot { identity, ticket });
+        let asked = ProfileBoot {
+            naming: self,
+            files,
+            name,
+            profile,
+            boot,
+            request,
+        };
+        let cmdline = asked.cmdline().await?;
         let Start::Kernel { kernel, initrds, .. } = &profile.start else {
             return Err(BootFault::Faulty(format!(
                 "GRUB needs a kernel, and the profile `{name}` has none"
@@ -158,64 +158,50 @@ impl Naming {
         let script = grub::kernel_profile(name, (kernel, initrds), &cmdline, ticket.as_deref());
         script.map_err(|error| BootFault::Faulty(error.to_string()))
     }
+}
 
-    /// Returns a profile's command line for a machine. It renders all of the profile's templates first, so that
+impl ProfileBoot<'_> {
+    async fn ipxe_script(&self) -> Result<String, BootFault> {
+        if self.profile.templates().next().is_some() {
+            self.permit(Part::Start)?;
+        }
+        let (name, cmdline) = (self.name, self.cmdline().await?);
+        match &self.profile.start {
+            Start::Kernel { kernel, initrds, .. } => Ok(script::kernel_profile(kernel, initrds, &cmdline)),
+            Start::Script(name) => Ok(script::script_profile(name)),
+            Start::Nothing => Err(BootFault::Faulty(format!(
+                "the profile `{name}` has only a loader of its own, which iPXE cannot run"
+            ))),
+        }
+    }
+
+    /// Returns the profile's command line for the machine. It renders all of the profile's templates first, so that
     /// a missing variable stops the boot before it uses up a one-time assignment. A ticket covers only the profile's own
     /// files, so any other that a template includes must be the group's present one.
     ///
     /// # Errors
     /// See [`BootFault`].
-    pub async fn prepare_profile(
-        &self,
-        files: &Files,
-        (name, profile): (&ProfileName, &Profile),
-        boot: Option<&Boot>,
-        request: &TemplateRequest,
-    ) -> Result<Cmdline, BootFault> {
-        let path_of = |file: &str| {
-            let path = FilePath::try_new(&format!("{}{file}", name.directory())).ok();
-            path.filter(|path| files.local(|state| state.lookup(path).is_some()))
-                .ok_or_else(|| {
-                    BootFault::Faulty(format!(
-                        "the profile's file {}{file} is missing: store the profile again",
-                        name.directory()
-                    ))
-                })
-        };
-        profile
-            .stored_files()
-            .try_for_each(|file| path_of(file).map(drop))?;
-        let mut read = Vec::new();
+    pub async fn cmdline(&self) -> Result<Cmdline, BootFault> {
+        let (files, name, profile, mut read) = (self.files, self.name, self.profile, Vec::new());
+        for file in profile.stored_files() {
+            self.stored_path(file)?;
+        }
         for attached in profile.files.values().filter(|attached| attached.is_template) {
-            self.render_attached(
-                files,
-                (&path_of(&attached.stored)?, (name, profile)),
-                boot,
-                request,
-                &mut read,
-            )
-            .await?;
+            self.render(&self.stored_path(&attached.stored)?, &mut read)
+                .await?;
         }
         let cmdline = match &profile.start {
             Start::Kernel {
                 cmdline_template: Some(template),
                 ..
             } => {
-                let rendered = self
-                    .render_attached(
-                        files,
-                        (&path_of(template)?, (name, profile)),
-                        boot,
-                        request,
-                        &mut read,
-                    )
-                    .await?;
+                let rendered = self.render(&self.stored_path(template)?, &mut read).await?;
                 String::from_utf8_lossy(&rendered).parse()
             }
             Start::Kernel { cmdline, .. } => cmdline.parse(),
             Start::Script(_) | Start::Nothing => Ok(Cmdline::default()),
         };
-        if boot.is_some_and(|boot| boot.ticket.is_some()) {
+        if self.boot.is_some_and(|boot| boot.ticket.is_some()) {
             let checked = timeout(CONFIRM_WAIT, files.expect_current(&read)).await;
             let checked = checked.unwrap_or_else(|_| Err("the group has not responded".to_owned()));
             checked.map_err(|why| {
@@ -223,7 +209,7 @@ impl Naming {
             })?;
         }
         let cmdline = cmdline.map_err(|error: InvalidCmdline| BootFault::Faulty(error.to_string()))?;
-        let url = variables::profile_url(name, boot, &self.server_url(request));
+        let url = variables::profile_url(name, self.boot, &self.server_url());
         match files.local(|state| route::missing_file(state, (name, profile), &url, &cmdline)) {
             Some(file) => Err(BootFault::Faulty(format!(
                 "the command line names `{file}`, which is not attached to the profile `{name}`"
@@ -232,37 +218,30 @@ impl Naming {
         }
     }
 
-    async fn render_attached(
-        &self,
-        files: &Files,
-        (path, profile): (&FilePath, (&ProfileName, &Profile)),
-        boot: Option<&Boot>,
-        request: &TemplateRequest,
-        read: &mut Vec<(FilePath, Option<ContentHash>)>,
-    ) -> Result<Bytes, BootFault> {
-        let server_url = self.server_url(request);
-        let variables = files.local(|state| variables::of(state.inventory(), profile.0, boot, &server_url));
-        let rendered = self
-            .render_with(files, (path, profile), variables, request, read)
-            .await;
-        rendered.map_err(|error| match error {
-            RenderError::Busy => BootFault::Unavailable(error.to_string()),
-            _ => BootFault::Faulty(error.to_string()),
-        })
+    /// The path of one of the profile's files, which must exist.
+    fn stored_path(&self, file: &str) -> Result<FilePath, BootFault> {
+        let name = format!("{}{file}", self.name.directory());
+        match FilePath::try_new(&name) {
+            Ok(path) if self.files.local(|state| state.lookup(&path).is_some()) => Ok(path),
+            _ => Err(BootFault::Faulty(format!(
+                "the profile's file {name} is missing: store the profile again"
+            ))),
+        }
+    }
+
+    fn permit(&self, part: Part) -> Result<(), BootFault> {
+        let (files, now_ms) = (self.files, self.files.wall_ms());
+        let checked = files.local(|state| answers::check(state, (self.name, part), self.boot, now_ms));
+        checked.map_err(|why| BootFault::Refused(why.to_string()))
     }
 
     /// The URL of the group's files, at the address that the machine has used. It prefers HTTP, which installers read.
-    fn server_url(&self, request: &TemplateRequest) -> String {
+    pub(crate) fn server_url(&self) -> String {
+        let request = self.request;
         let server = request.server.unwrap_or(IpAddr::from([0; 4]));
-        let (scheme, listen, usual) = match self.web {
-            Some(WebPort {
-                listen,
-                has_tls: true,
-            }) if !request.host.is_empty() => ("https", listen, 443),
-            Some(WebPort {
-                listen,
-                has_tls: false,
-            }) => ("http", listen, 80),
+        let (scheme, listen, usual) = match self.naming.web {
+            Some(web) if !web.has_tls => ("http", web.listen, 80),
+            Some(web) if !request.host.is_empty() => ("https", web.listen, 443),
             // The certificate rarely names an IP address.
             Some(_) | None => ("tftp", SocketAddr::new(server, 0), 0),
         };
@@ -280,10 +259,8 @@ fn stored_profile(files: &Files, name: &ProfileName) -> Result<Profile, BootFaul
     profile.ok_or_else(|| BootFault::Faulty(format!("there is no profile `{name}`")))
 }
 
-fn permit(files: &Files, rendered: (&ProfileName, Part), boot: Option<&Boot>) -> Result<(), BootFault> {
-    let now_ms = files.wall_ms();
-    let checked = files.local(|state| answers::check(state, rendered, boot, now_ms));
-    checked.map_err(|why| BootFault::Refused(why.to_string()))
+fn nonce() -> u64 {
+    uuid::Uuid::new_v4().as_u64_pair().1
 }
 
 /// Records that the machine's identifiers belong together, and logs why it boots its disk instead of a profile.
@@ -311,48 +288,45 @@ async fn confirm(files: &Files, confirmation: &Confirmation, client: IpAddr) -> 
         Confirmation::Ticket { identity, .. } => identity.mac.to_string(),
         Confirmation::Script(device) => device.to_string(),
     };
-    let report = files.report_boot(BootReport::Loaded(confirmation.clone()));
     let deadline = Instant::now() + CONFIRM_WAIT;
-    let reason = match timeout_at(deadline, report).await {
-        Ok(Ok(())) => {
-            // The machine asks this member for its answers next, and a follower or an edge cache lags.
-            if let Confirmation::Ticket {
+    let recorded = record(files, BootReport::Loaded(confirmation.clone()), "boot").await;
+    match (&recorded, confirmation) {
+        (
+            Ok(()),
+            Confirmation::Ticket {
                 identity, generation, ..
-            } = confirmation
-            {
-                let has_started = files.await_local(|state| {
-                    !matches!(state.boot_choice(identity), Choice::Once(_, pending) if pending == *generation)
-                });
-                timeout_at(deadline, has_started).await.ok();
-            }
-            info!(device, %client, "a device starts its one-time profile, and boots its local disk from now on");
-            return Ok(());
+            },
+        ) => {
+            // The machine asks this member for its answers next, and a follower or an edge cache lags.
+            let has_started = files.await_local(|state| {
+                !matches!(state.boot_choice(identity), Choice::Once(_, pending) if pending == *generation)
+            });
+            timeout_at(deadline, has_started).await.ok();
         }
-        Ok(Err(BootError::Refused(_))) if matches!(confirmation, Confirmation::Script(_)) => {
+        (Err(BootFault::Refused(_)), Confirmation::Script(_)) => {
             let why =
                 "a stored script cannot confirm a one-time boot: use `quorate-agent profiles assign --once`";
             return Err(BootFault::Refused(why.to_owned()));
         }
-        Ok(Err(BootError::Refused(refusal))) => return Err(BootFault::Refused(refusal.to_string())),
-        Ok(Err(error)) => error_chain(&error),
-        Err(_) => "no quorum has responded".to_owned(),
-    };
-    warn!(device, %client, reason, "cannot record a one-time boot; the device waits and retries");
-    Err(BootFault::Unavailable(format!(
-        "the group cannot record this boot now: {reason}"
-    )))
+        (Err(BootFault::Unavailable(reason)), _) => {
+            warn!(device, %client, reason, "cannot record a one-time boot; the device waits and retries");
+        }
+        _ => {}
+    }
+    recorded?;
+    info!(device, %client, "a device starts its one-time profile, and boots its local disk from now on");
+    Ok(())
 }
 
-/// Records an installer's report, and returns the response.
-async fn end(files: &Files, ticket: &Confirmation, is_done: bool) -> Result<String, BootFault> {
-    let report = files.report_boot(BootReport::Ended(ticket.clone(), is_done));
-    let reason = match timeout(CONFIRM_WAIT, report).await {
-        Ok(Ok(())) => return Ok(RECEIPT.to_owned()),
+/// Has the group record a machine's report. `what` names it in the error.
+async fn record(files: &Files, report: BootReport, what: &str) -> Result<(), BootFault> {
+    let reason = match timeout(CONFIRM_WAIT, files.report_boot(report)).await {
+        Ok(Ok(())) => return Ok(()),
         Ok(Err(BootError::Refused(refusal))) => return Err(BootFault::Refused(refusal.to_string())),
         Ok(Err(error)) => error_chain(&error),
         Err(_) => "no quorum has responded".to_owned(),
     };
     Err(BootFault::Unavailable(format!(
-        "the group cannot record this report now: {reason}"
+        "the group cannot record this {what} now: {reason}"
     )))
 }

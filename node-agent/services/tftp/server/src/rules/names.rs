@@ -15,7 +15,11 @@ use ipnet::IpNet;
 use regex_lite::{Captures, Regex};
 use tftp_core::path::FilePath;
 
+use crate::rules::Uploads;
 pub use login::Login;
+
+/// Receives a human-readable trace of each step of a resolution.
+pub type Note<'a> = dyn FnMut(fmt::Arguments<'_>) + 'a;
 
 /// Maximum number of file lookups per request. Each rule can turn a name into several alternatives, so without a limit
 /// their number could grow exponentially.
@@ -28,8 +32,6 @@ const ADDRESS: &str = "${address}";
 #[derive(Debug, Clone, Default)]
 pub struct Names {
     rules: Vec<NameRule>,
-    /// The users that the rule with the same index admits. A missing or empty list admits all clients.
-    users: Vec<Vec<String>>,
     /// The names that the rule with the same index leads requests to.
     products: Vec<Option<Regex>>,
 }
@@ -41,6 +43,9 @@ pub struct NameRule {
     pub pattern: Regex,
     /// The client networks that the rule applies to; empty for all clients.
     pub from: Vec<IpNet>,
+    /// The only users that the rule admits; empty for all clients. `*` is any user, and capture groups expand as in
+    /// [`Action::Try`]. The rule denies matching names to all other clients.
+    pub users: Vec<String>,
     /// What to do with a matching name.
     pub action: Action,
     /// Transfer limits and template settings. If several matching rules set the same limit, the last one wins.
@@ -112,79 +117,33 @@ impl Names {
         Self {
             products: rules.iter().map(products::of).collect(),
             rules,
-            users: Vec::new(),
         }
     }
 
-    /// Lets each rule admit only the users in the list with the same index, unless that list is empty. `*` is any
-    /// user, and capture groups expand as in [`Action::Try`]. The rule denies matching names to all other clients.
-    #[must_use]
-    pub fn with_users(self, users: Vec<Vec<String>>) -> Self {
-        Self { users, ..self }
-    }
-
-    fn users_of(&self, rule: usize) -> &[String] {
-        self.users.get(rule).map_or(&[], Vec::as_slice)
-    }
-
-    /// Resolves the `name` that `client` requests. `find` looks up a file by path, and `note` receives a human-readable
-    /// trace of each step.
-    pub fn resolve(
-        &self,
-        name: &str,
-        client: IpAddr,
-        find: &dyn Fn(&FilePath) -> Option<FilePath>,
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> Resolution {
-        self.resolve_as(name, (client, &Login::default()), find, note)
-    }
-
-    /// Like [`Names::resolve`], for a client that may have logged in.
-    pub(crate) fn resolve_as(
-        &self,
-        name: &str,
-        client: (IpAddr, &Login),
-        find: &Find<'_>,
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> Resolution {
-        self.search(name, client, (find, &|_, _| false), note)
-    }
-
-    /// Resolves the path under which the upload `name` is stored. `prefix_of` returns the prefix of the upload rule
-    /// that lets `client` write a path. A name rule that denies that whole prefix only [hides](Self::hides) it from
-    /// downloads, and does not block the upload.
-    pub(crate) fn resolve_upload<'a>(
-        &self,
-        name: &str,
-        client: (IpAddr, &Login),
-        prefix_of: &dyn Fn(&FilePath) -> Option<&'a str>,
-    ) -> Resolution {
-        let passes =
-            |rule, path: &FilePath| prefix_of(path).is_some_and(|prefix| self.rule_hides(rule, prefix));
-        self.search(name, client, (&|path| Some(path.clone()), &passes), &mut |_| {})
-    }
-
-    fn search(
+    /// Resolves the `name` that `client` requests. `find` looks up a file by path.
+    ///
+    /// An upload passes the rules for `uploads`. A name rule that denies the whole prefix of its upload rule only
+    /// [hides](Self::hides) that from downloads, and does not block the upload.
+    pub(crate) fn resolve(
         &self,
         name: &str,
         (client, login): (IpAddr, &Login),
-        (find, passes): (&Find<'_>, &Passes<'_>),
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
+        uploads: Option<&Uploads>,
+        find: &Find<'_>,
+        note: &mut Note<'_>,
     ) -> Resolution {
         let mut search = Search {
             names: self,
             client,
             login,
+            uploads,
             find,
-            passes,
             note,
             first: None,
             lookups: 0,
         };
-        match search.follow(name, 0, RuleSettings::default()) {
-            Some(named) => named,
-            None => Resolution::Missing(search.first),
-        }
+        let named = search.follow(name, 0, RuleSettings::default());
+        named.unwrap_or(Resolution::Missing(search.first))
     }
 
     /// Whether a single rule denies every name under `prefix` to all clients. Such a prefix is treated as write-only:
@@ -210,8 +169,8 @@ impl Names {
 
     /// Whether a rule denies `path` to all clients that have not logged in.
     pub(crate) fn refuse_to_all(&self, path: &FilePath) -> bool {
-        self.rules.iter().enumerate().any(|(index, rule)| {
-            let needs_login = !self.users_of(index).is_empty() && rule.from.is_empty();
+        self.rules.iter().any(|rule| {
+            let needs_login = !rule.users.is_empty() && rule.from.is_empty();
             rule.refuses_to_all(path.as_str()) || needs_login && rule.pattern.is_match(path.as_str())
         })
     }
@@ -224,16 +183,11 @@ impl Names {
         })
     }
 
-    /// Whether any rule denies, rewrites or renders, so that a client may not get the file that it requests verbatim.
+    /// Whether any rule denies, rewrites, renders or asks for a password, so that a client may not get the file that it
+    /// requests verbatim.
     pub(crate) fn restrict(&self) -> bool {
         let mut rules = self.rules.iter();
-        rules.any(|rule| rule.action != Action::Keep || rule.terms.tables.is_some()) || self.refuse()
-    }
-
-    /// Whether any rule denies, or asks for a password.
-    fn refuse(&self) -> bool {
-        self.rules.iter().any(|rule| rule.action == Action::Refuse)
-            || self.users.iter().any(|users| !users.is_empty())
+        rules.any(|rule| rule.action != Action::Keep || rule.terms.tables.is_some() || !rule.users.is_empty())
     }
 }
 
@@ -258,27 +212,24 @@ impl RuleSettings {
         }
         self
     }
+}
 
-    fn record_groups(&mut self, pattern: &Regex, matched: &Captures<'_>) {
-        let names = pattern.capture_names().flatten();
-        let groups =
-            names.filter_map(|name| Some((name.to_owned(), matched.name(name)?.as_str().to_owned())));
-        self.groups.extend(groups);
-    }
+/// The named capture groups of `pattern` that have `matched`, each with its text.
+pub(crate) fn named_groups(pattern: &Regex, matched: &Captures<'_>) -> Vec<(String, String)> {
+    let group = |name: &str| Some((name.to_owned(), matched.name(name)?.as_str().to_owned()));
+    pattern.capture_names().flatten().filter_map(group).collect()
 }
 
 /// Looks up a file by path.
 type Find<'a> = dyn Fn(&FilePath) -> Option<FilePath> + 'a;
-/// Whether a path is exempt from the denying rule with this index.
-type Passes<'a> = dyn Fn(usize, &FilePath) -> bool + 'a;
 
 struct Search<'a> {
     names: &'a Names,
     client: IpAddr,
     login: &'a Login,
     find: &'a Find<'a>,
-    passes: &'a Passes<'a>,
-    note: &'a mut dyn FnMut(fmt::Arguments<'_>),
+    uploads: Option<&'a Uploads>,
+    note: &'a mut Note<'a>,
     first: Option<FilePath>,
     lookups: usize,
 }
@@ -314,21 +265,17 @@ impl Search<'_> {
             let Some(groups) = rule.pattern.captures(name).filter(|_| rule.is_for(self.client)) else {
                 continue;
             };
-            let (number, pattern) = (index + 1, rule.pattern.as_str());
-            if !self.admits(index, &groups) {
+            let label = format_args!("rule {} (`{}`)", index + 1, rule.pattern.as_str());
+            if !self.admits(label, &rule.users, &groups) {
                 return Some(Resolution::Refused);
             }
             terms = terms.limited_by(&rule.terms);
-            terms.record_groups(&rule.pattern, &groups);
+            terms.groups.extend(named_groups(&rule.pattern, &groups));
             match &rule.action {
-                Action::Keep => {
-                    (self.note)(format_args!(
-                        "rule {number} (`{pattern}`) matches and keeps the name"
-                    ));
-                }
-                Action::Refuse if (self.passes)(index, &path) => {}
+                Action::Keep => (self.note)(format_args!("{label} matches and keeps the name")),
+                Action::Refuse if self.is_hidden_upload(index, &path) => {}
                 Action::Refuse => {
-                    (self.note)(format_args!("rule {number} (`{pattern}`) refuses `{path}`"));
+                    (self.note)(format_args!("{label} refuses `{path}`"));
                     return Some(Resolution::Refused);
                 }
                 Action::Try(names) => {
@@ -337,9 +284,7 @@ impl Search<'_> {
                         let (before, after) = (&name[..whole.start()], &name[whole.end()..]);
                         let changed = format!("{before}{}{after}", self.expand(to, &groups));
                         let shown = changed.escape_debug();
-                        (self.note)(format_args!(
-                            "rule {number} (`{pattern}`) rewrites `{path}` to `{shown}`"
-                        ));
+                        (self.note)(format_args!("{label} rewrites `{path}` to `{shown}`"));
                         if let Some(named) = self.follow(&changed, index + 1, terms.clone()) {
                             return Some(named);
                         }
@@ -351,16 +296,20 @@ impl Search<'_> {
         self.look_up(path, terms)
     }
 
-    /// Whether the client is one of the users of the matching rule with this index, or the rule lists none.
-    fn admits(&mut self, rule: usize, groups: &Captures<'_>) -> bool {
-        let users = self.names.users_of(rule);
+    /// Whether `path` is an upload that the denying rule with this index only hides from downloads.
+    fn is_hidden_upload(&self, index: usize, path: &FilePath) -> bool {
+        let upload = self.uploads.and_then(|uploads| uploads.rule(path, self.client));
+        upload.is_some_and(|upload| self.names.rule_hides(index, &upload.prefix))
+    }
+
+    /// Whether the client is one of the `users` of the matching rule, or the rule lists none.
+    fn admits(&mut self, label: fmt::Arguments<'_>, users: &[String], groups: &Captures<'_>) -> bool {
         if users.is_empty() {
             return true;
         }
         let expanded = Vec::from_iter(users.iter().map(|user| self.expand(user, groups))).join("`, `");
-        let (number, pattern) = (rule + 1, self.names.rules[rule].pattern.as_str());
         (self.note)(format_args!(
-            "rule {number} (`{pattern}`) admits only HTTP clients that log in as `{expanded}`"
+            "{label} admits only HTTP clients that log in as `{expanded}`"
         ));
         self.login.check(users, |user| self.expand(user, groups))
     }
@@ -401,6 +350,7 @@ mod tests {
         NameRule {
             pattern: Regex::new(pattern).unwrap(),
             from: Vec::new(),
+            users: Vec::new(),
             action,
             terms: RuleSettings::default(),
         }
@@ -413,11 +363,15 @@ mod tests {
         )
     }
 
+    fn resolve(rules: Vec<NameRule>, name: &str, find: &Find<'_>, note: &mut Note<'_>) -> Resolution {
+        Names::new(rules).resolve(name, ([192, 0, 2, 7].into(), &Login::default()), None, find, note)
+    }
+
     fn check(rules: Vec<NameRule>, files: &[&str], name: &str, expected: Expect) {
         let find = |path: &FilePath| files.contains(&path.as_str()).then(|| path.clone());
         let mut steps = String::new();
         let mut note = |step: fmt::Arguments<'_>| steps.push_str(&format!("{step}\n"));
-        let named = Names::new(rules).resolve(name, [192, 0, 2, 7].into(), &find, &mut note);
+        let named = resolve(rules, name, &find, &mut note);
         let outcome = match named {
             Resolution::File(
                 path,
@@ -537,7 +491,7 @@ mod tests {
     fn names_that_no_file_can_have_count_towards_the_bound() {
         let doubling = (0..12).map(|_| try_names("$", &["a", "b"])).collect();
         let (mut steps, name) = (0, "x".repeat(490));
-        Names::new(doubling).resolve(&name, [192, 0, 2, 7].into(), &|_| None, &mut |_| steps += 1);
+        resolve(doubling, &name, &|_| None, &mut |_| steps += 1);
         assert!(steps < 10 * LOOKUPS_MAX, "{steps} steps");
     }
 
@@ -551,7 +505,7 @@ mod tests {
         };
         let mut steps = 0;
         let mut note = |_: fmt::Arguments<'_>| steps += 1;
-        let named = Names::new(doubling).resolve("x", [192, 0, 2, 7].into(), &find, &mut note);
+        let named = resolve(doubling, "x", &find, &mut note);
         assert!(matches!(named, Resolution::Missing(Some(_))));
         assert_eq!(lookups.get(), LOOKUPS_MAX);
         assert!(steps < 10 * LOOKUPS_MAX, "{steps} steps");

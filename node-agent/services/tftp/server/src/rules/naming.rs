@@ -4,8 +4,8 @@ mod access;
 mod guards;
 mod parents;
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
-use std::fmt;
 use std::net::IpAddr;
 
 use base::Reloadable;
@@ -18,8 +18,9 @@ use super::boot::WebPort;
 use super::memory::ResponseMemory;
 use super::templates::Templates;
 use super::users::Users;
-use crate::rules::names::map_file::{MapFile, NameRequest};
-use crate::rules::names::{Login, Names, Resolution, RuleSettings};
+use crate::boot::route::{attached_names, is_template_source, route};
+use crate::rules::names::map_file::{MapFile, NameRequest, RemapError};
+use crate::rules::names::{Login, Names, Note, Resolution, RuleSettings};
 
 /// Maps the names that clients request to files.
 #[derive(Debug, Default)]
@@ -47,6 +48,16 @@ pub struct Naming {
     pub web: Option<WebPort>,
 }
 
+/// What stays the same while one set of rules resolves the names of one download.
+struct Lookup<'a> {
+    naming: &'a Naming,
+    state: &'a TftpState,
+    login: &'a Login,
+    /// The templates that count as missing.
+    declined: &'a [FilePath],
+    note: &'a mut Note<'a>,
+}
+
 impl Naming {
     /// Creates a resolver without write-only prefixes that renders templates in threads.
     #[must_use]
@@ -55,21 +66,8 @@ impl Naming {
             map_file,
             names,
             ignores_case,
-            users: None,
-            write_only: Vec::new(),
-            uploads: Vec::new(),
-            guards: Vec::new(),
-            templates: Templates::default(),
-            memory: ResponseMemory::default(),
-            web: None,
+            ..Self::default()
         }
-    }
-
-    /// Lets these users log in over HTTP, for the rules that admit only some users.
-    #[must_use]
-    pub fn with_users(mut self, users: Option<Reloadable<Users>>) -> Self {
-        self.users = users;
-        self
     }
 
     /// Renders templates in child processes, with limits on their memory and CPU time. `command` must start a binary
@@ -81,110 +79,142 @@ impl Naming {
         self
     }
 
-    /// Resolves a request to a file. `note` receives a human-readable trace of each step.
+    /// Resolves a download to a file, as if the templates that have `declined` it did not exist.
     pub fn resolve(
         &self,
         state: &TftpState,
-        asked: NameRequest<'_>,
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> Resolution {
-        self.resolve_as(state, asked, &Login::default(), note)
-    }
-
-    /// Like [`Naming::resolve`], for a client that may have logged in.
-    pub fn resolve_as(
-        &self,
-        state: &TftpState,
-        asked: NameRequest<'_>,
-        login: &Login,
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> Resolution {
-        self.resolve_without(state, asked, login, &[], note)
-    }
-
-    /// Whether `name` is that of a file which is not write-only.
-    fn is_file(&self, state: &TftpState, name: &str) -> bool {
-        let path = FilePath::try_new(name).ok();
-        let found = path.and_then(|path| self.find(state, &path));
-        found.is_some_and(|found| !self.is_write_only(&found))
-    }
-
-    /// Like [`Naming::resolve_as`], as if the templates that have `declined` the request did not exist.
-    pub fn resolve_without(
-        &self,
-        state: &TftpState,
-        asked: NameRequest<'_>,
+        mut asked: NameRequest<'_>,
         login: &Login,
         declined: &[FilePath],
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
+        note: &mut Note<'_>,
     ) -> Resolution {
-        let named = self.resolve_own(state, asked, login, declined, note);
-        let is_plain = matches!(&named, Resolution::File(_, terms) if terms.tables.is_none());
-        match &named {
-            Resolution::File(path, _)
-                if self
-                    .only_reader(state, path)
-                    .is_some_and(|sender| sender != asked.client.to_canonical()) =>
-            {
-                note(format_args!(
-                    "another address has uploaded `{path}`, and its upload rule is not `public`"
-                ));
-                Resolution::Refused
+        // A dual-stack socket reports IPv4 clients as IPv4-mapped IPv6 addresses.
+        asked.client = asked.client.to_canonical();
+        let mut lookup = Lookup {
+            naming: self,
+            state,
+            login,
+            declined,
+            note,
+        };
+        let named = lookup.by_own_rules(asked);
+        let is_allowed = match &named {
+            Resolution::File(path, terms) => {
+                lookup.may_read(asked.client, path)
+                    && lookup.guards_allow(asked, path, terms.tables.is_none())
             }
-            Resolution::File(path, _) | Resolution::Missing(Some(path))
-                if !self.guards_allow(state, (asked, login), (path, is_plain), note) =>
-            {
-                Resolution::Refused
+            Resolution::Missing(Some(path)) => lookup.guards_allow(asked, path, false),
+            Resolution::Missing(None) | Resolution::Refused => true,
+        };
+        if is_allowed { named } else { Resolution::Refused }
+    }
+
+    /// Resolves the name under which an upload is stored: the first name that the rules produce. Also returns the
+    /// rules' settings. Returns `None` if the rules deny the name, or rewrite it to a template, because one client's
+    /// upload must not replace a shared template. Only an HTTP client has a `login`.
+    pub fn of_upload(
+        &self,
+        uploads: &Uploads,
+        name: &str,
+        client: IpAddr,
+        login: Option<&Login>,
+    ) -> Option<(String, RuleSettings)> {
+        let mut asked = NameRequest::read(name, client.to_canonical(), login.is_some());
+        asked.writes = true;
+        // A name that leads outside stays as it is, and the caller reports it as invalid.
+        let inside = self.without_parents(asked, &|_| false, &mut |_| {});
+        asked.name = inside.as_deref().unwrap_or(name);
+        let mapped = self.mapped(asked, &|_| false).ok()?;
+        let (name, anonymous) = (without_end_option(&mapped), Login::default());
+        let Ok(own) = FilePath::try_new(name) else {
+            // The caller validates the name next and reports the reason.
+            return Some((name.to_owned(), RuleSettings::default()));
+        };
+        let (client, any) = ((asked.client, login.unwrap_or(&anonymous)), |path: &FilePath| {
+            Some(path.clone())
+        });
+        match self.names.resolve(name, client, Some(uploads), &any, &mut |_| {}) {
+            Resolution::File(path, terms) if terms.tables.is_none() || path == own => {
+                Some((path.as_str().to_owned(), terms))
             }
-            _ => named,
+            _ => None,
         }
     }
 
-    /// Resolves a request by this resolver's own rules.
-    fn resolve_own(
+    /// Looks up the file `path`, case-insensitively if `ignores_case` is set.
+    pub fn find(&self, state: &TftpState, path: &FilePath) -> Option<FilePath> {
+        match state.lookup(path) {
+            Some(_) => Some(path.clone()),
+            None if self.ignores_case => state.find_ignoring_case(path).cloned(),
+            None => None,
+        }
+    }
+
+    /// The name that the map file makes of a request. `is_file` reports whether a file exists.
+    fn mapped<'a>(
         &self,
-        state: &TftpState,
-        asked: NameRequest<'_>,
-        login: &Login,
-        declined: &[FilePath],
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> Resolution {
-        let asked = NameRequest {
-            // A dual-stack socket reports IPv4 clients as IPv4-mapped IPv6 addresses.
-            client: asked.client.to_canonical(),
-            ..asked
-        };
+        asked: NameRequest<'a>,
+        is_file: &dyn Fn(&FilePath) -> bool,
+    ) -> Result<Cow<'a, str>, RemapError> {
+        let is_file = |name: &str| FilePath::try_new(name).is_ok_and(|path| is_file(&path));
+        match &self.map_file {
+            Some(file) => file.read(|rules| rules.apply(asked, &is_file)).map(Cow::Owned),
+            None => Ok(asked.name.into()),
+        }
+    }
+}
+
+impl Lookup<'_> {
+    /// Whether `client` may read the file, which may be another's upload.
+    fn may_read(&mut self, client: IpAddr, path: &FilePath) -> bool {
+        let sender = self.naming.only_reader(self.state, path);
+        if sender.is_some_and(|sender| sender != client) {
+            (self.note)(format_args!(
+                "another address has uploaded `{path}`, and its upload rule is not `public`"
+            ));
+            return false;
+        }
+        true
+    }
+
+    fn by_own_rules(&mut self, asked: NameRequest<'_>) -> Resolution {
+        let Self { naming, state, .. } = *self;
         if asked.name.len() > REQUEST_BYTES_MAX {
-            note(format_args!(
+            (self.note)(format_args!(
                 "the name is too long: the limit is {REQUEST_BYTES_MAX} bytes"
             ));
             return Resolution::Missing(None);
         }
-        let Some(name) = &self.without_parents(asked, &|name| self.is_file(state, name), note) else {
+        let is_file = |path: &FilePath| {
+            naming
+                .find(state, path)
+                .is_some_and(|found| !naming.is_write_only(&found))
+        };
+        let Some(name) = &naming.without_parents(asked, &is_file, self.note) else {
             return Resolution::Missing(None);
         };
-        let asked = NameRequest { name, ..asked };
-        let named = self.resolve_routed(state, asked, login, declined, note);
+        let named = self.routed(NameRequest { name, ..asked });
         let Resolution::File(path, terms) = &named else {
             return named;
         };
-        if terms.generated.is_none() && crate::boot::route::is_template_source(state, path.as_str()) {
-            note(format_args!("`{path}` is the source of a profile's template"));
+        if terms.generated.is_none() && is_template_source(state, path.as_str()) {
+            (self.note)(format_args!("`{path}` is the source of a profile's template"));
             return Resolution::Refused;
         }
-        if terms.generated.is_none() && self.names.would_expose(path, terms, self.ignores_case) {
-            note(format_args!(
+        if terms.generated.is_none() && naming.names.would_expose(path, terms, naming.ignores_case) {
+            (self.note)(format_args!(
                 "`{path}` is a table or the source of a template, which only a token may read"
             ));
             return Resolution::Refused;
         }
-        // A profile's attached file is stored under its hash, but rules name it as machines request it.
-        for name in &crate::boot::route::attached_names(state, path.as_str()) {
-            note(format_args!(
+        // A profile's attached file is stored under its hash, but rules name it as machines request it. No template has
+        // declined such a name.
+        self.declined = &[];
+        for name in &attached_names(state, path.as_str()) {
+            (self.note)(format_args!(
                 "the rules for the attached file `{name}` also apply"
             ));
-            let attached = (NameRequest { name, ..asked }, Some(name.as_str()));
-            if self.resolve_file(state, attached, login, &[], note) == Resolution::Refused {
+            if self.file(NameRequest { name, ..asked }, true) == Resolution::Refused {
                 return Resolution::Refused;
             }
         }
@@ -192,70 +222,51 @@ impl Naming {
     }
 
     /// Resolves a name that may be one of network boot.
-    fn resolve_routed(
-        &self,
-        state: &TftpState,
-        asked: NameRequest<'_>,
-        login: &Login,
-        declined: &[FilePath],
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> Resolution {
-        let Some(route) = crate::boot::route::route(state, asked.name) else {
-            return self.resolve_file(state, (asked, None), login, declined, note);
+    fn routed(&mut self, asked: NameRequest<'_>) -> Resolution {
+        let Some(route) = route(self.state, asked.name) else {
+            return self.file(asked, false);
         };
-        note(format_args!(
-            "for network boot, the name means `{}`",
-            route.name.escape_debug()
-        ));
-        let asked = NameRequest {
-            name: &route.name,
-            ..asked
-        };
-        let virtual_file = route.generated.as_ref().map(|_| route.name.as_str());
-        match (
-            self.resolve_file(state, (asked, virtual_file), login, declined, note),
-            route.generated,
-        ) {
+        let (name, shown) = (route.name.as_str(), route.name.escape_debug());
+        (self.note)(format_args!("for network boot, the name means `{shown}`"));
+        let mut named = self.file(NameRequest { name, ..asked }, route.generated.is_some());
+        if let Resolution::File(path, terms) = &mut named {
             // A rule's fallback for all names must not tell a machine that its one-time boot is recorded.
-            (Resolution::File(path, mut terms), Some(generated))
-                if path.as_str() == route.name || generated.is_verdict() =>
-            {
-                terms.generated = Some(Box::new(generated));
-                Resolution::File(path, terms)
-            }
-            (named, _) => named,
+            let generated = route
+                .generated
+                .filter(|generated| path.as_str() == name || generated.is_verdict());
+            terms.generated = generated.map(Box::new);
         }
+        named
     }
 
-    /// Applies the rules to a name. `virtual_file` counts as existing.
-    fn resolve_file(
-        &self,
-        state: &TftpState,
-        (asked, virtual_file): (NameRequest<'_>, Option<&str>),
-        login: &Login,
-        declined: &[FilePath],
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> Resolution {
+    /// Applies the rules to a name. If it `is_virtual`, a file of that name counts as existing.
+    fn file(&mut self, asked: NameRequest<'_>, is_virtual: bool) -> Resolution {
+        let Self {
+            naming,
+            state,
+            declined,
+            ..
+        } = *self;
         let is_folded = Cell::new(false);
         let (write_only, missed) = (RefCell::new(None), RefCell::new(Vec::new()));
         let find = |path: &FilePath| {
             // Check before the lookup, so that the response does not reveal whether the file exists.
-            if self.is_write_only(path) {
+            if naming.is_write_only(path) {
                 write_only.replace(Some(path.clone()));
                 return None;
             }
-            let found = (virtual_file == Some(path.as_str())).then(|| path.clone());
-            let found = found.or_else(|| self.find(state, path));
+            let found = (is_virtual && asked.name == path.as_str()).then(|| path.clone());
+            let found = found.or_else(|| naming.find(state, path));
             missed.borrow_mut().extend(found.is_none().then(|| path.clone()));
-            let found = found.filter(|found| !self.is_write_only(found) && !declined.contains(found));
+            let found = found.filter(|found| !naming.is_write_only(found) && !declined.contains(found));
             found.inspect(|found| is_folded.set(found != path))
         };
-        let mut named = self.apply_rules(asked, login, &find, note);
+        let mut named = self.apply_rules(asked, &find);
         if let Resolution::File(_, terms) = &mut named {
             terms.missed = missed.take();
         }
         if let Some(path) = write_only.take() {
-            note(format_args!(
+            (self.note)(format_args!(
                 "`{path}` is write-only, so it is treated as missing even if it exists"
             ));
             if matches!(named, Resolution::Missing(_)) {
@@ -273,119 +284,41 @@ impl Naming {
         // Patterns are case-sensitive. Apply the rules to the file's real spelling too, so that a different case cannot
         // bypass a denial or expose a template's source.
         let name = &spelled_like(asked.name, &file);
-        if name != asked.name {
-            note(format_args!(
-                "the rules for the actual spelling `{}` also apply",
-                name.escape_debug()
-            ));
-            match self.apply_rules(NameRequest { name, ..asked }, login, &find, note) {
-                Resolution::Refused => return Resolution::Refused,
-                Resolution::File(same, own)
-                    if same == file && own.tables.is_some() && terms.tables.is_none() =>
-                {
-                    return Resolution::File(file, own);
-                }
-                Resolution::File(..) | Resolution::Missing(_) => {}
-            }
+        if name == asked.name {
+            return Resolution::File(file, terms);
         }
-        Resolution::File(file, terms)
+        let shown = name.escape_debug();
+        (self.note)(format_args!(
+            "the rules for the actual spelling `{shown}` also apply"
+        ));
+        match self.apply_rules(NameRequest { name, ..asked }, &find) {
+            Resolution::Refused => Resolution::Refused,
+            Resolution::File(same, own) if same == file && own.tables.is_some() && terms.tables.is_none() => {
+                Resolution::File(file, own)
+            }
+            Resolution::File(..) | Resolution::Missing(_) => Resolution::File(file, terms),
+        }
     }
 
     fn apply_rules(
-        &self,
+        &mut self,
         asked: NameRequest<'_>,
-        login: &Login,
         find: &dyn Fn(&FilePath) -> Option<FilePath>,
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> Resolution {
-        let Some(map_file) = &self.map_file else {
-            return self
-                .names
-                .resolve_as(without_end_option(asked.name), (asked.client, login), find, note);
-        };
-        let is_file = |name: &str| FilePath::try_new(name).is_ok_and(|path| find(&path).is_some());
-        match map_file.read(|map_file| map_file.apply(asked, &is_file)) {
-            Ok(name) => {
-                let (old, new) = (asked.name.escape_debug(), name.escape_debug());
-                note(format_args!("the map file rewrites `{old}` to `{new}`"));
-                self.names
-                    .resolve_as(without_end_option(&name), (asked.client, login), find, note)
-            }
+        let old = asked.name.escape_debug();
+        let name = match self.naming.mapped(asked, &|path| find(path).is_some()) {
+            Ok(name) => name,
             Err(refused) => {
-                note(format_args!("`{}`: {refused}", asked.name.escape_debug()));
-                Resolution::Refused
+                (self.note)(format_args!("`{old}`: {refused}"));
+                return Resolution::Refused;
             }
-        }
-    }
-
-    /// Resolves the name under which an upload is stored: the first name that the rules produce. Also returns the
-    /// rules' settings. Returns `None` if the rules deny the name, or rewrite it to a template, because one client's
-    /// upload must not replace a shared template.
-    pub fn of_upload(&self, uploads: &Uploads, name: &str, client: IpAddr) -> Option<(String, RuleSettings)> {
-        self.upload_name(uploads, name, client, None)
-    }
-
-    /// Like [`Naming::of_upload`], for an HTTP client, which may have logged in.
-    pub fn of_upload_as(
-        &self,
-        uploads: &Uploads,
-        name: &str,
-        client: IpAddr,
-        login: &Login,
-    ) -> Option<(String, RuleSettings)> {
-        self.upload_name(uploads, name, client, Some(login))
-    }
-
-    fn upload_name(
-        &self,
-        uploads: &Uploads,
-        name: &str,
-        client: IpAddr,
-        over_http: Option<&Login>,
-    ) -> Option<(String, RuleSettings)> {
-        let anonymous = Login::default();
-        let login = over_http.unwrap_or(&anonymous);
-        let client = client.to_canonical();
-        let asked = NameRequest {
-            name,
-            client,
-            writes: true,
-            is_http: over_http.is_some(),
         };
-        // A name that leads outside stays as it is, and the caller reports it as invalid.
-        let inside = self.without_parents(asked, &|_| false, &mut |_| {});
-        let name = inside.as_deref().unwrap_or(name);
-        let asked = NameRequest { name, ..asked };
-        let name = match &self.map_file {
-            None => name.to_owned(),
-            Some(map_file) => map_file.read(|map_file| map_file.apply(asked, &|_| false)).ok()?,
-        };
-        let name = without_end_option(&name).to_owned();
-        let prefix_of = |path: &FilePath| uploads.rule(path, client).map(|rule| rule.prefix.as_str());
-        match self.names.resolve_upload(&name, (client, login), &prefix_of) {
-            Resolution::File(path, terms)
-                if terms.tables.is_some() && !FilePath::try_new(&name).is_ok_and(|own| own == path) =>
-            {
-                None
-            }
-            Resolution::File(path, terms) => Some((path.as_str().to_owned(), terms)),
-            // The name is invalid. The caller validates it next and reports the reason.
-            Resolution::Missing(_) if FilePath::try_new(&name).is_err() => {
-                Some((name, RuleSettings::default()))
-            }
-            Resolution::Missing(_) | Resolution::Refused => None,
+        if self.naming.map_file.is_some() {
+            let new = name.escape_debug();
+            (self.note)(format_args!("the map file rewrites `{old}` to `{new}`"));
         }
-    }
-
-    /// Looks up the file `path`, case-insensitively if `ignores_case` is set.
-    pub fn find(&self, state: &TftpState, path: &FilePath) -> Option<FilePath> {
-        if state.lookup(path).is_some() {
-            return Some(path.clone());
-        }
-        if !self.ignores_case {
-            return None;
-        }
-        state.find_ignoring_case(path).cloned()
+        let (names, client) = (&self.naming.names, (asked.client, self.login));
+        names.resolve(without_end_option(&name), client, None, find, self.note)
     }
 }
 
@@ -435,13 +368,8 @@ mod tests {
     }
 
     pub(super) fn resolved(naming: &Naming, state: &TftpState, name: &str) -> Option<String> {
-        let asked = NameRequest {
-            name,
-            client: [192, 0, 2, 7].into(),
-            writes: false,
-            is_http: false,
-        };
-        match naming.resolve(state, asked, &mut |_| {}) {
+        let asked = NameRequest::read(name, [192, 0, 2, 7].into(), false);
+        match naming.resolve(state, asked, &Login::default(), &[], &mut |_| {}) {
             Resolution::File(path, _) => Some(path.to_string()),
             _ => None,
         }
@@ -451,14 +379,9 @@ mod tests {
     fn edge_cache_serves_no_fallback_for_a_file_that_its_group_has() {
         let candidates = Action::Try(["site", "host", "default"].map(str::to_owned).into());
         let naming = Naming::new(None, Names::new(vec![rule("^menu$", candidates)]), false);
-        let asked = NameRequest {
-            name: "menu",
-            client: [192, 0, 2, 7].into(),
-            writes: false,
-            is_http: false,
-        };
+        let asked = NameRequest::read("menu", [192, 0, 2, 7].into(), false);
         let beside = |upstream: &str| {
-            let named = naming.resolve(&state(&["default"]), asked, &mut |_| {});
+            let named = naming.resolve(&state(&["default"]), asked, &Login::default(), &[], &mut |_| {});
             named.unless_uncached(|path| path.as_str() == upstream)
         };
         assert_eq!(
@@ -495,14 +418,19 @@ mod tests {
             assert!(resolved(&Naming::default(), &state, &name).is_some(), "{name}");
             assert_eq!(resolved(&refusing, &state, &name), None, "{name}");
         }
-        let asked = NameRequest {
-            name: "quorate-boot/booted/mac-525400000001",
-            client: [192, 0, 2, 7].into(),
-            writes: false,
-            is_http: false,
-        };
+        let asked = NameRequest::read(
+            "quorate-boot/booted/mac-525400000001",
+            [192, 0, 2, 7].into(),
+            false,
+        );
         let all = rule("^.*$", Action::Try(vec!["fallback".to_owned()]));
-        let named = Naming::new(None, Names::new(vec![all]), false).resolve(&state, asked, &mut |_| {});
+        let named = Naming::new(None, Names::new(vec![all]), false).resolve(
+            &state,
+            asked,
+            &Login::default(),
+            &[],
+            &mut |_| {},
+        );
         assert!(matches!(named, Resolution::File(_, terms) if terms.generated.is_some()));
     }
 
@@ -555,13 +483,8 @@ mod tests {
         let mut template = rule("^menu$", Action::Keep);
         template.terms.tables = Some(Vec::new());
         let naming = Naming::new(None, Names::new(vec![template]), true);
-        let asked = NameRequest {
-            name: "MENU",
-            client: [192, 0, 2, 7].into(),
-            writes: false,
-            is_http: false,
-        };
-        let named = naming.resolve(&state(&["menu"]), asked, &mut |_| {});
+        let asked = NameRequest::read("MENU", [192, 0, 2, 7].into(), false);
+        let named = naming.resolve(&state(&["menu"]), asked, &Login::default(), &[], &mut |_| {});
         assert!(matches!(named, Resolution::File(_, terms) if terms.tables.is_some()));
     }
 
@@ -570,17 +493,19 @@ mod tests {
         let rule = NameRule {
             pattern: "$".parse().unwrap(),
             from: vec!["192.0.2.0/24".parse().unwrap()],
+            users: Vec::new(),
             action: Action::Try(vec!["-${address}".to_owned()]),
             terms: RuleSettings::default(),
         };
         let naming = Naming::new(None, Names::new(vec![rule]), false);
-        let asked = NameRequest {
-            name: "a",
-            client: "::ffff:192.0.2.7".parse().unwrap(),
-            writes: false,
-            is_http: false,
-        };
-        let named = naming.resolve(&state(&["a-192.0.2.7"]), asked, &mut |_| {});
+        let asked = NameRequest::read("a", "::ffff:192.0.2.7".parse().unwrap(), false);
+        let named = naming.resolve(
+            &state(&["a-192.0.2.7"]),
+            asked,
+            &Login::default(),
+            &[],
+            &mut |_| {},
+        );
         assert!(matches!(named, Resolution::File(..)), "{named:?}");
     }
 
@@ -599,6 +524,7 @@ mod tests {
         NameRule {
             pattern: pattern.parse().unwrap(),
             from: Vec::new(),
+            users: Vec::new(),
             action,
             terms: RuleSettings::default(),
         }
@@ -609,7 +535,7 @@ mod tests {
         let own_directory = rule("^", Action::Try(vec!["${address}/".to_owned()]));
         let naming = Naming::new(None, Names::new(vec![own_directory]), false);
         assert_eq!(
-            naming.of_upload(&Uploads::default(), &"x".repeat(495), [192, 0, 2, 7].into()),
+            naming.of_upload(&Uploads::default(), &"x".repeat(495), [192, 0, 2, 7].into(), None),
             None
         );
     }
@@ -620,7 +546,12 @@ mod tests {
         phones.terms.tables = Some(Vec::new());
         let naming = Naming::new(None, Names::new(vec![phones]), false);
         assert_eq!(
-            naming.of_upload(&Uploads::default(), "0004f2aabbcc.cfg", [192, 0, 2, 7].into()),
+            naming.of_upload(
+                &Uploads::default(),
+                "0004f2aabbcc.cfg",
+                [192, 0, 2, 7].into(),
+                None
+            ),
             None
         );
     }
@@ -652,11 +583,14 @@ mod tests {
         let client = [192, 0, 2, 7].into();
         assert_eq!(
             naming
-                .of_upload(&Uploads::default(), "/tftpboot/b", client)
+                .of_upload(&Uploads::default(), "/tftpboot/b", client, None)
                 .unwrap()
                 .0,
             "b"
         );
-        assert_eq!(naming.of_upload(&Uploads::default(), "private", client), None);
+        assert_eq!(
+            naming.of_upload(&Uploads::default(), "private", client, None),
+            None
+        );
     }
 }

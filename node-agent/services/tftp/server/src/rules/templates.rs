@@ -15,13 +15,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use replication::Replica;
+use serde::{Deserialize, Serialize};
 use tftp_core::path::FilePath;
-use tftp_core::state::TftpState;
 use tracing::{debug, warn};
 
 use super::Naming;
-use crate::files::Files;
+use crate::files::{Files, OpenFile};
 use crate::rules::names::map_file::NameRequest;
 use crate::rules::names::{Login, Resolution, RuleSettings};
 use crate::rules::template::TemplateRequest;
@@ -33,7 +32,7 @@ pub use render::render_templates;
 pub use review::TRIAL_TIME_MAX;
 
 /// Why a template gives a client no file. The messages are meant for the template's author.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum RenderError {
     /// All workers are busy, or the memory budget for responses is exhausted.
     #[error("the server is busy rendering other templates: try again later")]
@@ -78,21 +77,22 @@ impl Naming {
         let job = Job::new(path, terms, request);
         let mut inputs = Inputs::new(self, files);
         let result = self.templates.pool.render(&job, &mut inputs, &self.memory).await;
-        let opened = inputs.opened;
+        let (opened, faults) = (inputs.opened, &self.templates.faults);
         match &result {
             Err(RenderError::Failed(reason)) => {
                 warn!(client = %request.client, path = path.as_str(), reason, "could not render a template");
-                self.templates
-                    .faults
-                    .report(path, reason.clone(), opened.versions());
+                let version = |file: Arc<OpenFile>| file.version.version;
+                let versions = opened.into_iter().map(|(path, file)| (path, file.map(version)));
+                faults.report(path, reason.clone(), versions.collect());
             }
             Ok(_) => {
-                let templates = || opened.paths().filter(|path| !job.tables.contains(path));
-                let included = templates().filter(|included| *included != path);
-                self.templates.faults.learn(templates());
-                self.templates
-                    .faults
-                    .learn_includes(included.map(|path| ("", path.as_str())));
+                let found = opened
+                    .iter()
+                    .filter_map(|(path, file)| file.as_ref().and(Some(path)));
+                let templates = found.filter(|path| !job.tables.contains(path));
+                faults.learn(templates.clone());
+                let included = templates.filter(|included| *included != path);
+                faults.learn_includes(included.map(|path| ("", path.as_str())));
             }
             Err(reason) => {
                 debug!(client = %request.client, path = path.as_str(), %reason, "a template gives no file")
@@ -105,21 +105,16 @@ impl Naming {
     /// as logged in as `user`. `note` receives a human-readable trace of each step.
     pub async fn preview(
         &self,
-        (files, replica): (&Files, &Replica<TftpState>),
+        files: &Files,
         (request, user): (&TemplateRequest, Option<&str>),
         note: &mut (dyn FnMut(fmt::Arguments<'_>) + Send),
     ) -> Preview {
-        let asked = NameRequest {
-            name: &request.name,
-            client: request.client,
-            writes: false,
-            is_http: false,
-        };
+        let asked = NameRequest::read(&request.name, request.client, false);
         let mut declined = Vec::new();
         let (file, rendered) = loop {
-            let named = replica.local(|state| {
+            let named = files.local(|state| {
                 let login = user.map_or_else(Login::default, Login::of);
-                self.resolve_without(state, asked, &login, &declined, note)
+                self.resolve(state, asked, &login, &declined, note)
             });
             let (path, terms) = match named {
                 Resolution::File(path, terms) if terms.tables.is_some() => (path, terms),

@@ -116,16 +116,11 @@ fn check_without(
             return Err(Refusal::new(ErrorCode::IllegalOperation, message, "bad_mode"));
         }
     };
-    let asked = NameRequest {
-        name: &request.path,
-        client: key.client(),
-        writes: false,
-        is_http: false,
-    };
+    let asked = NameRequest::read(&request.path, key.client(), false);
     let naming = &context.settings().naming;
     let named = context
         .replica
-        .local(|state| naming.resolve_without(state, asked, &Login::default(), declined, &mut |_| {}));
+        .local(|state| naming.resolve(state, asked, &Login::default(), declined, &mut |_| {}));
     match named.unless_uncached(|path| context.options.files.is_upstream(path)) {
         Resolution::File(path, terms) => Ok(ReadRequest { path, mode, terms }),
         Resolution::Refused => {

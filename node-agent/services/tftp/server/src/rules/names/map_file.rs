@@ -34,41 +34,13 @@ pub struct MapFile {
 #[derive(Debug, Clone)]
 struct Rule {
     line: usize,
-    when: When,
+    /// The letters of the rule's operation. `G` and `P` limit it to read or write requests, and `4` and `6` to IPv4 or
+    /// IPv6 clients. With `~` it applies if the pattern does not match. `r` replaces the match: once, with `g`
+    /// repeatedly from the start, and with `gg` repeatedly behind the previous replacement.
+    flags: String,
     pattern: Regex,
-    act: Act,
+    replacement: String,
     then: Then,
-}
-
-/// The conditions under which a rule applies.
-#[derive(Debug, Clone, Default)]
-struct When {
-    /// Flag `G`: only read requests.
-    only_reads: bool,
-    /// Flag `P`: only write requests.
-    only_writes: bool,
-    /// Flag `4`: only IPv4 clients.
-    only_ipv4: bool,
-    /// Flag `6`: only IPv6 clients.
-    only_ipv6: bool,
-    /// Flag `~`: the rule applies if the pattern does not match.
-    is_inverse: bool,
-}
-
-#[derive(Debug, Clone)]
-enum Act {
-    Nothing,
-    /// Flag `r`: replace the match with this text.
-    Replace(String, Repeat),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Repeat {
-    Once,
-    /// Flag `g`: replace repeatedly, searching from the start each time.
-    Again,
-    /// Flag `gg`: replace repeatedly, searching on after the previous replacement.
-    Behind,
 }
 
 /// How processing continues after a rule has matched.
@@ -112,6 +84,19 @@ pub struct NameRequest<'a> {
     pub writes: bool,
     /// Whether the name is the path of a URL.
     pub is_http: bool,
+}
+
+impl<'a> NameRequest<'a> {
+    /// A request to download `name`.
+    #[must_use]
+    pub const fn read(name: &'a str, client: IpAddr, is_http: bool) -> Self {
+        Self {
+            name,
+            client,
+            writes: false,
+            is_http,
+        }
+    }
 }
 
 impl MapFile {
@@ -186,23 +171,20 @@ impl MapFile {
         let mut steps = 0;
         while let Some(rule) = self.rules.get(next) {
             next += 1;
-            if !rule.when.is_for(asked) {
+            if !rule.is_for(asked) {
                 continue;
             }
             steps += 1;
             if steps > STEPS_MAX {
                 return Err(RemapError::Endless);
             }
-            if rule.pattern.is_match(&name) == rule.when.is_inverse {
+            if rule.pattern.is_match(&name) == rule.flags.contains('~') {
                 continue;
             }
-            let before = match &rule.act {
-                Act::Nothing => name.clone(),
-                Act::Replace(with, repeat) => {
-                    let changed = rule.replaced(&name, with, *repeat, asked.client, &mut steps)?;
-                    std::mem::replace(&mut name, changed)
-                }
-            };
+            let before = name.clone();
+            if rule.flags.contains('r') {
+                rule.replace(&mut name, asked.client, &mut steps)?;
+            }
             match rule.then {
                 Then::Next => {}
                 Then::End => break,
@@ -214,15 +196,6 @@ impl MapFile {
             }
         }
         Ok(name)
-    }
-}
-
-impl When {
-    fn is_for(&self, asked: NameRequest<'_>) -> bool {
-        !(self.only_reads && asked.writes
-            || self.only_writes && !asked.writes
-            || self.only_ipv4 && asked.client.is_ipv6()
-            || self.only_ipv6 && asked.client.is_ipv4())
     }
 }
 
@@ -238,20 +211,10 @@ impl Rule {
         let [operation, pattern, rest @ ..] = words else {
             return Err("the regular expression is missing".to_owned());
         };
-        let with = rest.first().cloned().unwrap_or_default();
-        let mut when = When::default();
-        let (mut replaces, mut times, mut ignores_case) = (false, 0, false);
-        let mut ends = Vec::new();
+        let (with, mut ends) = (rest.first().cloned().unwrap_or_default(), Vec::new());
         for flag in operation.chars() {
             match flag {
-                'r' => replaces = true,
-                'g' => times += 1,
-                'i' => ignores_case = true,
-                'G' => when.only_reads = true,
-                'P' => when.only_writes = true,
-                '4' => when.only_ipv4 = true,
-                '6' => when.only_ipv6 = true,
-                '~' => when.is_inverse = true,
+                'r' | 'g' | 'i' | 'G' | 'P' | '4' | '6' | '~' => {}
                 'e' => ends.push(Then::End),
                 'E' => ends.push(Then::EndIfFile),
                 's' => ends.push(Then::Restart),
@@ -268,22 +231,17 @@ impl Rule {
             ));
         }
         let then = ends.pop().unwrap_or(Then::Next);
-        if replaces && (when.is_inverse || matches!(then, Then::Refuse | Then::Jump(_))) {
+        if operation.contains('r') && operation.contains(['~', 'a', 'j']) {
             return Err(format!(
                 "in `{operation}`, `r` cannot be combined with `~`, `a` or `j`"
             ));
         }
-        let repeat = match times {
-            0 => Repeat::Once,
-            1 => Repeat::Again,
-            _ => Repeat::Behind,
-        };
         // A regex search stores the positions of all capture groups for each automaton state. Divide the memory limit
         // by the group count to allow for that.
         let groups = 1 + pattern.matches('(').count();
         let pattern = RegexBuilder::new(&posix::translate(pattern))
             .size_limit(share * pattern.len() / groups)
-            .case_insensitive(ignores_case)
+            .case_insensitive(operation.contains('i'))
             .build()
             .map_err(|error| {
                 format!(
@@ -291,34 +249,27 @@ impl Rule {
                     base::printable(pattern)
                 )
             })?;
-        let act = if replaces {
-            Act::Replace(with, repeat)
-        } else {
-            Act::Nothing
-        };
         Ok(Self {
             line,
-            when,
+            flags: operation.clone(),
             pattern,
-            act,
+            replacement: with,
             then,
         })
     }
 
-    fn replaced(
-        &self,
-        name: &str,
-        with: &str,
-        repeat: Repeat,
-        client: IpAddr,
-        steps: &mut usize,
-    ) -> Result<String, RemapError> {
-        let mut name = name.to_owned();
+    fn is_for(&self, asked: NameRequest<'_>) -> bool {
+        let other_direction = if asked.writes { 'G' } else { 'P' };
+        let other_family = if asked.client.is_ipv4() { '6' } else { '4' };
+        !self.flags.contains([other_direction, other_family])
+    }
+
+    fn replace(&self, name: &mut String, client: IpAddr, steps: &mut usize) -> Result<(), RemapError> {
         let mut from = 0;
         while let Some(groups) = self.pattern.captures(&name[from..]) {
             let Some(whole) = groups.get(0) else { break };
             let (start, end) = (from + whole.start(), from + whole.end());
-            let new = expand(with, &groups, client);
+            let new = expand(&self.replacement, &groups, client);
             // Skip one character after an empty match, which would otherwise match at the same position forever.
             let advance = if whole.is_empty() {
                 name[end..].chars().next().map_or(1, char::len_utf8)
@@ -331,14 +282,14 @@ impl Rule {
             if *steps > STEPS_MAX || name.len() > NAME_BYTES_MAX {
                 return Err(RemapError::Endless);
             }
-            match repeat {
-                Repeat::Once => break,
-                Repeat::Again => {}
-                Repeat::Behind if behind > name.len() => break,
-                Repeat::Behind => from = behind,
+            match self.flags.matches('g').count() {
+                0 => break,
+                1 => {}
+                _ if behind > name.len() => break,
+                _ => from = behind,
             }
         }
-        Ok(name)
+        Ok(())
     }
 }
 

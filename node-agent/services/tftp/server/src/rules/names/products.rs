@@ -123,6 +123,7 @@ mod tests {
             let rule = NameRule {
                 pattern: pattern.parse().unwrap(),
                 from: Vec::new(),
+                users: Vec::new(),
                 action: Action::Try(vec![to.to_owned()]),
                 terms: RuleSettings::default(),
             };

@@ -118,14 +118,9 @@ mod tests {
             "mine",
             "backup/absent",
         ] {
-            let asked = NameRequest {
-                name,
-                client: CLIENT,
-                writes: false,
-                is_http: false,
-            };
+            let asked = NameRequest::read(name, CLIENT, false);
             assert_eq!(
-                naming.resolve(&state, asked, &mut |_| {}),
+                naming.resolve(&state, asked, &Login::default(), &[], &mut |_| {}),
                 Resolution::Refused,
                 "{name}"
             );
@@ -193,19 +188,16 @@ mod tests {
     fn no_spelling_of_a_name_evades_its_users() {
         let rules = vec![
             to("^old/", &["phones/"]),
-            rule("^phones/(?<mac>[^.]+)", Action::Keep),
+            NameRule {
+                users: vec!["$mac".to_owned(), "admin".to_owned()],
+                ..rule("^phones/(?<mac>[^.]+)", Action::Keep)
+            },
         ];
-        let users = vec![Vec::new(), vec!["$mac".to_owned(), "admin".to_owned()]];
-        let naming = Naming::new(None, Names::new(rules).with_users(users), true);
+        let naming = Naming::new(None, Names::new(rules), true);
         let state = state(&["phones/aa.cfg", "phones/*.cfg"]);
         let gets = |name, login: Login| {
-            let asked = NameRequest {
-                name,
-                client: CLIENT,
-                writes: false,
-                is_http: false,
-            };
-            let named = naming.resolve_as(&state, asked, &login, &mut |_| {});
+            let asked = NameRequest::read(name, CLIENT, false);
+            let named = naming.resolve(&state, asked, &login, &[], &mut |_| {});
             assert_eq!(named == Resolution::Refused, login.is_insufficient(), "{name}");
             matches!(named, Resolution::File(..))
         };
@@ -271,7 +263,7 @@ mod tests {
             };
             let naming = Naming::new(None, Names::new(rules), false);
             assert_eq!(
-                naming.of_upload(&uploads, "backup/a", CLIENT).is_some(),
+                naming.of_upload(&uploads, "backup/a", CLIENT, None).is_some(),
                 is_taken,
                 "{case}"
             );

@@ -1,12 +1,9 @@
 //! Further sets of rules that must all allow a download: a restored group's former rules, or the group's rules on an edge
 //! cache that has its own. They only refuse; the resolver's own rules choose the file.
 
-use std::fmt;
-
 use tftp_core::path::FilePath;
-use tftp_core::state::TftpState;
 
-use super::Naming;
+use super::{Lookup, Naming};
 use crate::rules::names::map_file::NameRequest;
 use crate::rules::names::{Login, Resolution};
 
@@ -47,40 +44,35 @@ impl Naming {
         let guards = self.guards.iter();
         guards.filter_map(|(prefix, rules)| path.as_str().starts_with(prefix).then_some(rules))
     }
+}
 
+impl Lookup<'_> {
     /// Whether each further set of rules for `path` lets the request have that file, which `is_plain` unless it is rendered.
-    pub(super) fn guards_allow(
-        &self,
-        state: &TftpState,
-        (asked, login): (NameRequest<'_>, &Login),
-        (path, is_plain): (&FilePath, bool),
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> bool {
-        self.guards.iter().enumerate().all(|(index, (prefix, guard))| {
-            let login = login
-                .of_guards
-                .get(index)
-                .and_then(Option::as_ref)
-                .unwrap_or(login);
-            !path.as_str().starts_with(prefix) || guard.allows(state, (asked, login), (path, is_plain), note)
+    pub(super) fn guards_allow(&mut self, asked: NameRequest<'_>, path: &FilePath, is_plain: bool) -> bool {
+        let Self { naming, login, .. } = *self;
+        naming.guards.iter().enumerate().all(|(index, (prefix, guard))| {
+            let own = login.of_guards.get(index).and_then(Option::as_ref);
+            !path.as_str().starts_with(prefix)
+                || self.allows((guard, own.unwrap_or(login)), asked, path, is_plain)
         })
     }
 
-    /// Whether these rules let a request have the file `path`. They do if they lead the request to that file themselves,
+    /// Whether a guard's rules let a request have the file `path`. They do if they lead the request to that file themselves,
     /// or refuse neither the request nor the file's own name. Rules that confine clients must lead that name, or an end of
     /// it, to the file. Rules that render the file refuse its source.
     fn allows(
-        &self,
-        state: &TftpState,
-        (asked, login): (NameRequest<'_>, &Login),
-        (path, is_plain): (&FilePath, bool),
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
+        &mut self,
+        (guard, login): (&Naming, &Login),
+        asked: NameRequest<'_>,
+        path: &FilePath,
+        is_plain: bool,
     ) -> bool {
+        let (state, note) = (self.state, &mut *self.note);
         note(format_args!(
             "the former rules, or those of an edge cache's group, also apply"
         ));
         let mut resolve =
-            |name: &str| match self.resolve_as(state, NameRequest { name, ..asked }, login, note) {
+            |name: &str| match guard.resolve(state, NameRequest { name, ..asked }, login, &[], note) {
                 Resolution::File(own, terms) if is_plain && own == *path && terms.tables.is_some() => {
                     Resolution::Refused
                 }
@@ -103,7 +95,7 @@ impl Naming {
             .match_indices('/')
             .map(|(at, _)| &path.as_str()[at + 1..]);
         by_own_name.iter().all(|named| leads_to(named, path.as_str()))
-            || !self.names.confine() && (any == Resolution::Refused || leads_to(&any, ANY_NAME))
+            || !guard.names.confine() && (any == Resolution::Refused || leads_to(&any, ANY_NAME))
             || ends.any(|end| leads_to(&resolve(end), path.as_str()))
     }
 }

@@ -4,11 +4,11 @@
 //! rule that denies a directory, nor leave a directory that a rule puts before its name.
 
 use std::borrow::Cow;
-use std::fmt;
 
-use tftp_core::path::{has_parent_segment, resolve_parents};
+use tftp_core::path::{FilePath, has_parent_segment, resolve_parents};
 
 use super::Naming;
+use crate::rules::names::Note;
 use crate::rules::names::map_file::NameRequest;
 
 impl Naming {
@@ -17,16 +17,11 @@ impl Naming {
     pub(super) fn without_parents<'a>(
         &self,
         asked: NameRequest<'a>,
-        is_file: &dyn Fn(&str) -> bool,
-        note: &mut dyn FnMut(fmt::Arguments<'_>),
+        is_file: &dyn Fn(&FilePath) -> bool,
+        note: &mut Note<'_>,
     ) -> Option<Cow<'a, str>> {
-        let is_left_by_map_file = || {
-            self.map_file.as_ref().is_none_or(|map_file| {
-                let mapped = map_file.read(|map_file| map_file.apply(asked, is_file));
-                mapped.is_ok_and(|name| has_parent_segment(&name))
-            })
-        };
-        if !has_parent_segment(asked.name) || !is_left_by_map_file() {
+        let is_left = |mapped: Cow<'_, str>| has_parent_segment(&mapped);
+        if !has_parent_segment(asked.name) || !self.mapped(asked, is_file).is_ok_and(is_left) {
             return Some(asked.name.into());
         }
         let (old, resolved) = (asked.name.escape_debug(), resolve_parents(asked.name));
@@ -46,7 +41,7 @@ mod tests {
     use super::*;
     use crate::rules::Uploads;
     use crate::rules::names::map_file::MapFile;
-    use crate::rules::names::{Action, Names, Resolution};
+    use crate::rules::names::{Action, Login, Names, Resolution};
 
     fn with_map(text: &str) -> Naming {
         let input = TextInput::Memory {
@@ -76,7 +71,7 @@ mod tests {
         ] {
             assert_eq!(resolved(&naming, &state, name), None, "{name}");
         }
-        let upload = |name| naming.of_upload(&Uploads::default(), name, [192, 0, 2, 7].into());
+        let upload = |name| naming.of_upload(&Uploads::default(), name, [192, 0, 2, 7].into(), None);
         assert_eq!(upload("a/../b").unwrap().0, "b");
         assert_eq!(upload("a/../keys/b"), None);
     }
@@ -109,13 +104,8 @@ mod tests {
             ("r ^/ new/\nr ^a$ ./a", Some("new/a")),
         ] {
             for name in ["/a", "//a", "/b/../a"] {
-                let asked = NameRequest {
-                    name,
-                    client: [192, 0, 2, 7].into(),
-                    writes: false,
-                    is_http: true,
-                };
-                let file = match with_map(map).resolve(&state, asked, &mut |_| {}) {
+                let asked = NameRequest::read(name, [192, 0, 2, 7].into(), true);
+                let file = match with_map(map).resolve(&state, asked, &Login::default(), &[], &mut |_| {}) {
                     Resolution::File(path, _) => Some(path.to_string()),
                     _ => None,
                 };

@@ -3,7 +3,6 @@
 use std::error::Error as _;
 
 use minijinja::{Error, ErrorKind, Value};
-use serde::{Deserialize, Serialize};
 
 use super::STEPS_MAX;
 use super::request::Asked;
@@ -12,7 +11,7 @@ use super::request::Asked;
 const DETAIL_BYTES_MAX: usize = 300;
 
 /// Why a template gives a client no file. The messages are meant for the template's author.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TemplateError {
     /// The template has nothing for this client, which is no fault.
     Declined(String),

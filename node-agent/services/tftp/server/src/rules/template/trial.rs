@@ -47,6 +47,13 @@ pub(crate) struct Objection {
     pub(crate) devices: String,
 }
 
+impl From<String> for Objection {
+    fn from(reason: String) -> Self {
+        let devices = String::new();
+        Self { reason, devices }
+    }
+}
+
 /// A row of either version.
 struct Device {
     row: Row,

@@ -10,47 +10,47 @@ use tftp_core::state::ContentHash;
 use super::RenderError;
 use super::inputs::{Inputs, include_paths, oversize};
 use super::render::{Job, Role};
-use crate::boot::ProfileName;
 use crate::boot::inventory::Profile;
+use crate::boot::{ProfileName, variables};
 use crate::files::Files;
 use crate::rules::Naming;
-use crate::rules::names::RuleSettings;
-use crate::rules::template::TemplateRequest;
+use crate::rules::boot::{BootFault, ProfileBoot};
 
-impl Naming {
-    /// Renders the template `path` of a profile with these variables, and without tables. `read` gets the files that
-    /// it has looked for and that are not the profile's own.
-    pub(crate) async fn render_with(
+impl ProfileBoot<'_> {
+    /// Renders the profile's template `path` with the machine's variables, and without tables. `read` gets the files
+    /// that it has looked for and that are not the profile's own.
+    pub(crate) async fn render(
         &self,
-        files: &Files,
-        (path, profile): (&FilePath, (&ProfileName, &Profile)),
-        variables: Vec<(String, String)>,
-        request: &TemplateRequest,
+        path: &FilePath,
         read: &mut Vec<(FilePath, Option<ContentHash>)>,
-    ) -> Result<Bytes, RenderError> {
-        let terms = RuleSettings {
-            groups: variables,
-            ..RuleSettings::default()
+    ) -> Result<Bytes, BootFault> {
+        let (naming, files, url) = (self.naming, self.files, self.server_url());
+        let job = Job {
+            template: path.clone(),
+            tables: Vec::new(),
+            request: self.request.clone(),
+            groups: files.local(|state| variables::of(state.inventory(), self.name, self.boot, &url)),
         };
-        let (job, mut inputs) = (
-            Job::new(path, &terms, request),
-            Inputs::new(self, files).of_profile(profile),
-        );
-        let rendered = self
+        let mut inputs = Inputs::new(naming, files);
+        inputs.profile = Some((self.name, self.profile));
+        let rendered = naming
             .templates
             .pool
-            .render(&job, &mut inputs, &self.memory)
-            .await?;
-        let own = profile.1.paths(profile.0);
-        read.extend(
-            inputs
-                .opened
-                .contents()
-                .filter(|(path, _)| !own.contains(path.as_str())),
-        );
-        Ok(rendered)
+            .render(&job, &mut inputs, &naming.memory)
+            .await;
+        let own = self.profile.paths(self.name);
+        inputs.opened.retain(|path, _| !own.contains(path.as_str()));
+        for (path, file) in inputs.opened {
+            read.push((path, file.map(|file| file.version.content)));
+        }
+        rendered.map_err(|error| match error {
+            RenderError::Busy => BootFault::Unavailable(error.to_string()),
+            _ => BootFault::Faulty(error.to_string()),
+        })
     }
+}
 
+impl Naming {
     /// Makes each attached file that a template includes by name a source: it is attached as `NAME.j2` from then on, and no
     /// client reads it.
     ///
@@ -86,41 +86,29 @@ impl Naming {
     pub(super) async fn learn_includes_of_profiles(
         &self,
         files: &Files,
-        known: &mut BTreeMap<String, Vec<FilePath>>,
+        known: &mut BTreeMap<FilePath, Vec<FilePath>>,
     ) {
-        let unread = files.local(|state| {
-            let mut unread = Vec::new();
-            let mut before = std::mem::take(known);
+        let stem = |name: &str| name.trim_end_matches(".j2").to_owned();
+        let (mut before, mut unread) = (std::mem::take(known), Vec::new());
+        files.local(|state| {
             for (name, profile, _) in state.inventory().profiles() {
-                for path in profile
-                    .sources()
-                    .map(|stored| format!("{}{stored}", name.directory()))
-                {
+                let paths = profile.sources().map(|own| format!("{}{own}", name.directory()));
+                for path in paths.filter_map(|path| FilePath::try_new(&path).ok()) {
                     match before.remove_entry(&path) {
                         Some(entry) => known.extend([entry]),
-                        None => unread.push((path, Vec::from_iter(profile.files.keys().cloned()))),
+                        None => {
+                            unread.push((path, Vec::from_iter(profile.files.keys().map(|own| stem(own)))))
+                        }
                     }
                 }
             }
-            unread
         });
         for (path, attached) in unread {
-            let Ok(stored) = FilePath::try_new(&path) else {
-                continue;
-            };
-            if let Ok(text) = source(files, &stored).await {
-                let is_attached = |name: &str| {
-                    attached
-                        .iter()
-                        .any(|own| own.trim_end_matches(".j2") == name.trim_end_matches(".j2"))
-                };
-                let names = included_names(&text)
-                    .into_iter()
-                    .filter(|name| !is_attached(name));
-                known.insert(
-                    path,
-                    names.filter_map(|name| FilePath::try_new(name).ok()).collect(),
-                );
+            if let Ok(text) = source(files, &path).await {
+                let mut names = included_names(&text);
+                names.retain(|name| !attached.contains(&stem(name)));
+                let paths = names.into_iter().filter_map(|name| FilePath::try_new(name).ok());
+                known.insert(path, paths.collect());
             }
         }
         *self.templates.faults.of_profiles.lock() = known.values().flatten().cloned().collect();
@@ -129,13 +117,8 @@ impl Naming {
     /// What is wrong with the template `path` whatever its variables are; `None` also if it cannot be checked now.
     pub async fn template_fault(&self, files: &Files, path: &FilePath) -> Option<String> {
         let file = files.open(path).await.ok()?;
-        let finding = self
-            .templates
-            .pool
-            .check(Role::Template, path, &file)
-            .await
-            .ok()?;
-        finding.fault.map(|(_, reason)| reason)
+        let finding = self.templates.pool.check(Role::Template, path, &file).await;
+        finding.ok()?.fault.map(|(_, reason)| reason)
     }
 }
 

@@ -17,7 +17,7 @@ const RECENT_AGE_MAX: Duration = Duration::from_secs(3600);
 pub(super) const LEARNED_MAX: usize = 1024;
 
 /// Paths, each with its file's version; `None` if it had no file.
-pub(super) type Versions = Vec<(FilePath, Option<u64>)>;
+type Versions = Vec<(FilePath, Option<u64>)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Faults {

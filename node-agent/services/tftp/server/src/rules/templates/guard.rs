@@ -36,10 +36,10 @@ impl Naming {
         files: &Files,
         replica: &Replica<TftpState>,
     ) -> Infallible {
-        let (naming, reviewed) = (self.clone(), replica.clone());
+        let naming = self.clone();
         files.review_changes(Arc::new(move |files, proposal| {
-            let (naming, replica) = (naming.clone(), reviewed.clone());
-            async move { naming.review((&files, &replica), proposal).await }.boxed()
+            let naming = naming.clone();
+            async move { naming.review(&files, proposal).await }.boxed()
         }));
         if !self.names.has_templates() {
             replica.health().well(HEALTH_KEY);
@@ -52,12 +52,12 @@ impl Naming {
         let (mut applied, mut findings) = (replica.applied(), Findings::new());
         let (mut of_profiles, mut seen) = (BTreeMap::new(), None);
         loop {
-            let versions = replica.local(|state| (state.inventory().changed(), state.files_changed()));
+            let versions = files.local(|state| (state.inventory().changed(), state.files_changed()));
             if seen.replace(versions) != Some(versions) {
                 self.learn_includes_of_profiles(files, &mut of_profiles).await;
             }
-            findings = self.check_stored(files, replica, findings).await;
-            let mut faults = BTreeSet::from_iter(replica.local(|state| self.templates.faults.lasting(state)));
+            findings = self.check_stored(files, findings).await;
+            let mut faults = BTreeSet::from_iter(files.local(|state| self.templates.faults.lasting(state)));
             for (path, (_, finding)) in &findings {
                 let role = self.role(path).unwrap_or(Role::Template);
                 faults.extend(finding.fault.iter().map(|(_, reason)| role.blame(path, reason)));
@@ -83,17 +83,12 @@ impl Naming {
     }
 
     /// Checks the stored tables and templates, except for those that are unchanged since `before`.
-    async fn check_stored(
-        &self,
-        files: &Files,
-        replica: &Replica<TftpState>,
-        mut before: Findings,
-    ) -> Findings {
-        let learned = replica.local(|state| self.templates.faults.learned(state));
+    async fn check_stored(&self, files: &Files, mut before: Findings) -> Findings {
+        let learned = files.local(|state| self.templates.faults.learned(state));
         let paths = self.names.tables().cloned().chain(self.names.named_templates());
         let mut findings = Findings::new();
         for path in BTreeSet::from_iter(paths.chain(learned)) {
-            let Some(stored) = replica.local(|state| state.lookup(&path)) else {
+            let Some(stored) = files.local(|state| state.lookup(&path)) else {
                 continue;
             };
             let known = before
@@ -109,14 +104,12 @@ impl Naming {
             // The next pass checks the included files.
             let included = finding.includes.iter().filter_map(|name| {
                 let mut paths = include_paths(&path, name).into_iter();
-                paths.find(|path| replica.local(|state| state.lookup(path).is_some()))
+                paths.find(|path| files.local(|state| state.lookup(path).is_some()))
             });
             self.templates.faults.learn(Vec::from_iter(included).iter());
             let named = finding.includes.iter().map(|name| ("", name.as_str()));
-            let computed = finding
-                .computed_includes
-                .iter()
-                .map(|(start, end)| (start.as_str(), end.as_str()));
+            let computed = finding.computed_includes.iter();
+            let computed = computed.map(|(start, end)| (start.as_str(), end.as_str()));
             self.templates.faults.learn_includes(named.chain(computed));
             findings.insert(path, (content, finding));
         }

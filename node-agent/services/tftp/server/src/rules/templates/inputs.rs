@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use base::error_chain;
 use tftp_core::path::FilePath;
-use tftp_core::state::ContentHash;
 
-use super::faults::Versions;
 use super::render::Role;
 use crate::boot::ProfileName;
 use crate::boot::inventory::Profile;
@@ -22,20 +20,16 @@ const TABLE_BYTES_MAX: u64 = 64 << 20;
 const OPENED_MAX: usize = 256;
 
 /// Files by their paths, with `None` for a path that had no file. Their content stays on the disk meanwhile.
-#[derive(Default)]
-pub(super) struct Opened(BTreeMap<FilePath, Option<Arc<OpenFile>>>);
-
-/// The files that a change puts, and `None` for those that it removes. Clones share them.
-#[derive(Clone, Default)]
-pub(super) struct Changes(Arc<Opened>);
+pub(super) type Opened = BTreeMap<FilePath, Option<Arc<OpenFile>>>;
 
 /// Opens each file once, so that a rendering that is retried sees the same versions.
 pub(super) struct Inputs<'a> {
     naming: &'a Naming,
     files: &'a Files,
-    changes: Changes,
+    /// The files that a change puts, and `None` for those that it removes. They hide the stored ones.
+    pub(super) changes: Option<&'a Opened>,
     /// The profile whose template is rendered. Its files are stored under other names than those that templates use.
-    profile: Option<(&'a ProfileName, &'a Profile)>,
+    pub(super) profile: Option<(&'a ProfileName, &'a Profile)>,
     pub(super) opened: Opened,
 }
 
@@ -44,22 +38,9 @@ impl<'a> Inputs<'a> {
         Self {
             naming,
             files,
-            changes: Changes::default(),
+            changes: None,
             profile: None,
             opened: Opened::default(),
-        }
-    }
-
-    /// Sees the files as they will be after `changes`.
-    pub(super) fn with(self, changes: Changes) -> Self {
-        Self { changes, ..self }
-    }
-
-    /// Lets templates include the files that are attached to this profile.
-    pub(super) fn of_profile(self, profile: (&'a ProfileName, &'a Profile)) -> Self {
-        Self {
-            profile: Some(profile),
-            ..self
         }
     }
 
@@ -71,13 +52,11 @@ impl<'a> Inputs<'a> {
     ) -> Result<(Arc<OpenFile>, Vec<Arc<OpenFile>>), String> {
         let missing = |path| format!("there is no file {path}");
         let file = self.open(Role::Template, template).await?;
-        let mut opened = (file.ok_or_else(|| missing(template))?, Vec::new());
+        let (file, mut opened) = (file.ok_or_else(|| missing(template))?, Vec::new());
         for path in tables {
-            opened
-                .1
-                .push(self.open(Role::Table, path).await?.ok_or_else(|| missing(path))?);
+            opened.push(self.open(Role::Table, path).await?.ok_or_else(|| missing(path))?);
         }
-        Ok(opened)
+        Ok((file, opened))
     }
 
     /// Opens the file that `template` includes as `name`, if there is one.
@@ -124,15 +103,12 @@ impl<'a> Inputs<'a> {
             return Err("a template cannot use a write-only file".to_owned());
         }
         // A rule names each table, but a request may choose what a template includes.
-        if matches!(role, Role::Template)
-            && self
-                .files
-                .local(|state| self.naming.only_reader(state, path))
-                .is_some()
-        {
+        let only_reader = || self.files.local(|state| self.naming.only_reader(state, path));
+        if matches!(role, Role::Template) && only_reader().is_some() {
             return Err("a template must not be an upload, unless its upload rule is `public`".to_owned());
         }
-        let file = match self.changes.0.0.get(path).or(self.opened.0.get(path)) {
+        let changed = self.changes.and_then(|changes| changes.get(path));
+        let file = match changed.or(self.opened.get(path)) {
             Some(known) => known.clone(),
             None => match self.files.open(path).await {
                 Ok(file) => Some(Arc::new(file)),
@@ -143,54 +119,13 @@ impl<'a> Inputs<'a> {
                 Err(error @ GetError::Fetch(_)) => return Err(format!("{path}: {}", error_chain(&error))),
             },
         };
-        if self.opened.0.len() < OPENED_MAX {
-            self.opened.0.insert(path.clone(), file.clone());
+        if self.opened.len() < OPENED_MAX {
+            self.opened.insert(path.clone(), file.clone());
         }
         match file.as_ref().and_then(|file| oversize(role, file.version.size)) {
             Some(reason) => Err(format!("{path}: {reason}")),
             None => Ok(file),
         }
-    }
-}
-
-impl Opened {
-    /// The paths that had a file.
-    pub(super) fn paths(&self) -> impl Iterator<Item = &FilePath> {
-        self.0
-            .iter()
-            .filter_map(|(path, file)| file.as_ref().map(|_| path))
-    }
-
-    pub(super) fn contents(&self) -> impl Iterator<Item = (FilePath, Option<ContentHash>)> {
-        let content = |file: &Arc<OpenFile>| file.version.content;
-        self.0
-            .iter()
-            .map(move |(path, file)| (path.clone(), file.as_ref().map(content)))
-    }
-
-    pub(super) fn versions(&self) -> Versions {
-        let version = |file: &Option<Arc<OpenFile>>| file.as_ref().map(|file| file.version.version);
-        self.0
-            .iter()
-            .map(|(path, file)| (path.clone(), version(file)))
-            .collect()
-    }
-}
-
-impl Changes {
-    pub(super) fn new(put: Vec<(FilePath, OpenFile)>, removed: Vec<FilePath>) -> Self {
-        let put = put.into_iter().map(|(path, file)| (path, Some(Arc::new(file))));
-        Self(Arc::new(Opened(
-            removed.into_iter().map(|path| (path, None)).chain(put).collect(),
-        )))
-    }
-
-    /// The files that the change puts.
-    pub(super) fn files(&self) -> impl Iterator<Item = (&FilePath, &OpenFile)> {
-        self.0
-            .0
-            .iter()
-            .filter_map(|(path, file)| Some((path, file.as_deref()?)))
     }
 }
 

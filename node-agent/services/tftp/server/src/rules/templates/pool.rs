@@ -4,23 +4,25 @@
 use std::convert::Infallible;
 use std::io;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tftp_core::path::FilePath;
+use tftp_core::state::ContentHash;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::RenderError;
 use super::inputs::{Inputs, oversize};
-use super::render::{Job, Role, Trial};
-use super::worker::{Worker, WorkerFailure};
+use super::render::{Job, Reply, Role, Task, Trial};
+use super::worker::{JOB_WAIT_MAX, Work, Worker, WorkerFailure};
 use crate::files::OpenFile;
 use crate::rules::memory::ResponseMemory;
+use crate::rules::template::Finding;
 use crate::rules::template::trial::Verdict;
-use crate::rules::template::{Finding, TemplateError};
 
 /// Maximum number of concurrent renderings; further requests wait. Each worker has its own copy of the parsed tables.
 const WORKERS_MAX: usize = 2;
@@ -28,22 +30,6 @@ const WORKERS_MAX: usize = 2;
 const WORKER_WAIT_MAX: Duration = Duration::from_secs(60);
 /// A worker that has been idle for this long is stopped to free its memory.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-
-/// Why a trial has no verdict.
-pub(super) struct Untried {
-    pub(super) reason: String,
-    /// Whether one of the two versions exceeds a worker's limits.
-    pub(super) is_beyond_limit: bool,
-}
-
-impl From<WorkerFailure> for Untried {
-    fn from(failure: WorkerFailure) -> Self {
-        Self {
-            reason: failure.to_string(),
-            is_beyond_limit: matches!(failure, WorkerFailure::Cpu | WorkerFailure::Memory),
-        }
-    }
-}
 
 /// Runs jobs on at most [`WORKERS_MAX`] workers.
 #[derive(Debug)]
@@ -76,27 +62,24 @@ impl TemplatePool {
         // Open the files before taking a worker, because opening may have to fetch content from another member.
         let opened = inputs.require(&job.template, &job.tables).await;
         let (template, tables) = opened.map_err(RenderError::Failed)?;
-        let _permit = self.permit().await.ok_or(RenderError::Busy)?;
-        let failed = |failure| RenderError::Failed(Role::Template.blame(&job.template, failure));
-        let mut used = self.take_idle();
-        let rendered = loop {
-            let is_new = used.is_none();
-            let mut worker = used
-                .take()
-                .map_or_else(|| self.start_worker(), Ok)
-                .map_err(failed)?;
-            let result = worker.render(job, &template, &tables, inputs).await;
-            if let Some(result) = self.settle(worker, is_new, result).await {
-                break result.map_err(failed)?;
-            }
+        let work = Work {
+            task: Task::Render(Box::new(job.clone()), contents(&tables)),
+            files: &[&template],
+            tables: &tables,
+            inputs: std::slice::from_mut(inputs),
         };
-        let bytes = rendered.map_err(|error| match error {
-            TemplateError::Declined(reason) => RenderError::Declined(reason),
-            TemplateError::Failed(reason) => RenderError::Failed(reason),
-        })?;
-        // Keep the worker's permit until the result is charged to the memory budget. That bounds the number of rendered
-        // files that are in memory but not charged.
-        memory.hold(bytes).await.ok_or(RenderError::Busy)
+        let failure = match self.run(work).await {
+            // Keep the worker's permit until the result is charged to the memory budget. That bounds the number of
+            // rendered files that are in memory but not charged.
+            Ok((Reply::Rendered(bytes), _permit)) => {
+                return memory.hold(bytes).await.ok_or(RenderError::Busy);
+            }
+            Ok((Reply::Failed(error), _)) => return Err(error),
+            Err(WorkerFailure::Busy) => return Err(RenderError::Busy),
+            Ok(_) => WorkerFailure::WrongReply,
+            Err(failure) => failure,
+        };
+        Err(RenderError::Failed(Role::Template.blame(&job.template, failure)))
     }
 
     /// Checks `file` as the template or table `path`. The error says why that is not possible now.
@@ -105,76 +88,69 @@ impl TemplatePool {
         role: Role,
         path: &FilePath,
         file: &OpenFile,
-    ) -> Result<Finding, String> {
+    ) -> Result<Finding, WorkerFailure> {
         if let Some(reason) = oversize(role, file.version.size) {
             return Ok(Finding::broken(reason));
         }
-        let _permit = self.permit().await.ok_or_else(|| RenderError::Busy.to_string())?;
-        let mut used = self.take_idle();
-        loop {
-            let is_new = used.is_none();
-            let worker = used.take().map_or_else(|| self.start_worker(), Ok);
-            let mut worker = worker.map_err(|failure| failure.to_string())?;
-            let result = worker.check(role, path, file).await;
-            match self.settle(worker, is_new, result).await {
-                Some(Ok(finding)) => return Ok(finding),
-                Some(Err(limit @ (WorkerFailure::Cpu | WorkerFailure::Memory))) => {
-                    return Ok(Finding::broken(limit.to_string()));
-                }
-                Some(Err(failure)) => return Err(failure.to_string()),
-                None => {}
-            }
+        let work = Work {
+            task: Task::Check(role, path.clone()),
+            files: &[file],
+            tables: &[],
+            inputs: &mut [],
+        };
+        match self.run(work).await {
+            Ok((Reply::Checked(finding), _)) => Ok(finding),
+            Ok(_) => Err(WorkerFailure::WrongReply),
+            Err(failure) if failure.is_beyond_limit() => Ok(Finding::broken(failure.to_string())),
+            Err(failure) => Err(failure),
         }
     }
 
     /// Tries a template with the `inputs` before and after a change.
-    pub(super) async fn judge(&self, trial: &Trial, mut inputs: [Inputs<'_>; 2]) -> Result<Verdict, Untried> {
+    pub(super) async fn judge(
+        &self,
+        trial: &Trial,
+        mut inputs: [Inputs<'_>; 2],
+    ) -> Result<Verdict, WorkerFailure> {
         let before = inputs[0].require(&trial.template, &trial.tables).await;
         let after = inputs[1].require(&trial.template, &trial.tables).await;
         // Either nothing works now, or a file is removed, which is deliberate.
         let (Ok(before), Ok(after)) = (before, after) else {
             return Ok(Verdict::default());
         };
-        let (templates, tables) = ([before.0, after.0], [before.1, after.1].concat());
-        let _permit = self.permit().await.ok_or_else(|| Untried {
-            reason: RenderError::Busy.to_string(),
-            is_beyond_limit: false,
-        })?;
-        let mut used = self.take_idle();
-        loop {
-            let is_new = used.is_none();
-            let mut worker = used.take().map_or_else(|| self.start_worker(), Ok)?;
-            let result = worker.judge(trial, &templates, &tables, &mut inputs).await;
-            if let Some(result) = self.settle(worker, is_new, result).await {
-                return Ok(result?);
-            }
+        let tables = [before.1, after.1].concat();
+        let work = Work {
+            task: Task::Judge(Box::new(trial.clone()), contents(&tables)),
+            files: &[&before.0, &after.0],
+            tables: &tables,
+            inputs: &mut inputs,
+        };
+        match self.run(work).await? {
+            (Reply::Judged(verdict), _) => Ok(verdict),
+            _ => Err(WorkerFailure::WrongReply),
         }
     }
 
-    async fn permit(&self) -> Option<SemaphorePermit<'_>> {
-        timeout(WORKER_WAIT_MAX, self.permits.acquire()).await.ok()?.ok()
-    }
-
-    fn take_idle(&self) -> Option<Worker> {
-        self.idle.lock().pop().map(|(worker, _)| worker)
-    }
-
-    /// Takes a worker back after its job. Returns `None` if the job should be retried with a new worker: a reused one
-    /// may have been killed while idle, or have leaked memory.
-    async fn settle<T>(
-        &self,
-        worker: Worker,
-        is_new: bool,
-        result: io::Result<T>,
-    ) -> Option<Result<T, WorkerFailure>> {
-        match result {
-            Ok(done) => {
-                self.idle.lock().push((worker, Instant::now()));
-                Some(Ok(done))
-            }
-            Err(error) => {
-                let failure = worker.failure(error).await;
-                (is_new || failure.is_timeout()).then_some(Err(failure))
+    /// Waits for a worker, and returns its reply with its permit. If a reused worker fails, a new one tries again: the
+    /// former may have been killed while idle, or have leaked memory.
+    async fn run(&self, mut work: Work<'_, '_>) -> Result<(Reply, SemaphorePermit<'_>), WorkerFailure> {
+        let Ok(Ok(permit)) = timeout(WORKER_WAIT_MAX, self.permits.acquire()).await else {
+            return Err(WorkerFailure::Busy);
+        };
+        let mut used = self.idle.lock().pop().map(|(worker, _)| worker);
+        loop {
+            let is_new = used.is_none();
+            let mut worker = used.take().map_or_else(|| self.start_worker(), Ok)?;
+            let failure = match timeout(JOB_WAIT_MAX, worker.run(&mut work)).await {
+                Ok(Ok(reply)) => {
+                    self.idle.lock().push((worker, Instant::now()));
+                    return Ok((reply, permit));
+                }
+                Ok(Err(error)) => worker.failure(error).await,
+                Err(_) => return Err(WorkerFailure::Stalled),
+            };
+            if is_new || matches!(failure, WorkerFailure::Cpu) {
+                return Err(failure);
             }
         }
     }
@@ -203,4 +179,8 @@ impl TemplatePool {
             self.idle.lock().retain(|(_, since)| since.elapsed() < IDLE_MAX);
         }
     }
+}
+
+fn contents(tables: &[Arc<OpenFile>]) -> Vec<ContentHash> {
+    tables.iter().map(|table| table.version.content).collect()
 }

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use tftp_core::path::FilePath;
 use tftp_core::state::ContentHash;
 
+use super::RenderError;
 use crate::rules::names::RuleSettings;
 use crate::rules::template::trial::{Route, Verdict, Version, judge};
 use crate::rules::template::{
@@ -46,8 +47,8 @@ const TABLES_MAX: usize = 16;
 pub(super) struct Job {
     pub(super) template: FilePath,
     pub(super) tables: Vec<FilePath>,
-    request: TemplateRequest,
-    groups: Vec<(String, String)>,
+    pub(super) request: TemplateRequest,
+    pub(super) groups: Vec<(String, String)>,
 }
 
 /// One template to render for its devices, before and after a change.
@@ -91,10 +92,10 @@ pub(super) enum Reply {
     /// Requests the file that the template includes under this name. The number is 1 for the version after a change,
     /// and otherwise 0.
     Include(usize, String),
-    /// The rendered file follows.
-    Rendered,
+    /// The rendered file, which follows as a message of its own to save a copy.
+    Rendered(#[serde(skip)] Vec<u8>),
     /// There is no rendered file.
-    Failed(TemplateError),
+    Failed(RenderError),
     /// The result of [`Task::Check`].
     Checked(Finding),
     /// The result of [`Task::Judge`].
@@ -111,6 +112,17 @@ impl Job {
             tables: terms.tables.clone().unwrap_or_default(),
             request: request.clone(),
             groups: terms.groups.clone(),
+        }
+    }
+}
+
+impl Task {
+    /// The template or table that the task is about.
+    pub(super) fn path(&self) -> &FilePath {
+        match self {
+            Self::Render(job, _) => &job.template,
+            Self::Check(_, path) => path,
+            Self::Judge(trial, _) => &trial.template,
         }
     }
 }
@@ -195,31 +207,19 @@ impl Renderer {
                 let templates = [file, self.member.receive()?];
                 Reply::Judged(self.judge(&trial, &contents, templates)?.unwrap_or_default())
             }
-            Task::Render(job, contents) => match self.render(&job, &contents, file)? {
-                Ok(bytes) => {
-                    return self
-                        .member
-                        .reply(&Reply::Rendered)
-                        .and_then(|()| self.member.send(&bytes));
-                }
-                Err(error) => Reply::Failed(error),
-            },
+            Task::Render(job, contents) => self.render(&job, &contents, file)?,
         };
         self.member.reply(&reply)
     }
 
-    fn render(
-        &mut self,
-        job: &Job,
-        contents: &[ContentHash],
-        template: Vec<u8>,
-    ) -> io::Result<Result<Vec<u8>, TemplateError>> {
+    fn render(&mut self, job: &Job, contents: &[ContentHash], template: Vec<u8>) -> io::Result<Reply> {
+        let failed = |role: Role, path, reason| Reply::Failed(RenderError::Failed(role.blame(path, reason)));
         self.forget_other_versions(&job.tables, contents);
         let mut tables = Vec::new();
         for (index, (path, content)) in job.tables.iter().zip(contents).enumerate() {
             match self.table(index, path, *content)? {
                 Ok(table) => tables.push((path, table)),
-                Err(reason) => return Ok(Err(TemplateError::Failed(Role::Table.blame(path, reason)))),
+                Err(reason) => return Ok(failed(Role::Table, path, reason)),
             }
         }
         let variables = Variables {
@@ -228,14 +228,13 @@ impl Renderer {
             tables,
         };
         let (path, loader) = (&job.template, self.loader(0));
-        Ok(
-            render_template(path, template, &variables, loader).map_err(|error| match error {
-                TemplateError::Declined(reason) => TemplateError::Declined(format!(
-                    "the template {path} has nothing for this request: {reason}"
-                )),
-                TemplateError::Failed(reason) => TemplateError::Failed(Role::Template.blame(path, reason)),
-            }),
-        )
+        Ok(match render_template(path, template, &variables, loader) {
+            Ok(bytes) => Reply::Rendered(bytes),
+            Err(TemplateError::Declined(reason)) => Reply::Failed(RenderError::Declined(format!(
+                "the template {path} has nothing for this request: {reason}"
+            ))),
+            Err(TemplateError::Failed(reason)) => failed(Role::Template, path, reason),
+        })
     }
 
     /// `None` if the change cannot affect the template, or a version cannot be parsed. [`Task::Check`] finds the latter.
@@ -297,11 +296,12 @@ impl Renderer {
         path: &FilePath,
         content: ContentHash,
     ) -> io::Result<Result<Table, String>> {
-        let position = self
+        let is_wanted = |known: &(FilePath, ContentHash, Table)| (&known.0, known.1) == (path, content);
+        let cached = self
             .tables
             .iter()
-            .position(|known| (&known.0, known.1) == (path, content));
-        let cached = position.and_then(|position| self.tables.remove(position));
+            .position(is_wanted)
+            .and_then(|at| self.tables.remove(at));
         if self.tables.len() == TABLES_MAX {
             self.tables.pop_front();
         }
@@ -340,7 +340,11 @@ impl Member {
     }
 
     fn reply(&self, reply: &Reply) -> io::Result<()> {
-        self.send(&postcard::to_stdvec(reply).map_err(io::Error::other)?)
+        self.send(&postcard::to_stdvec(reply).map_err(io::Error::other)?)?;
+        match reply {
+            Reply::Rendered(bytes) => self.send(bytes),
+            _ => Ok(()),
+        }
     }
 
     fn send(&self, bytes: &[u8]) -> io::Result<()> {

@@ -4,6 +4,7 @@
 //! before it writes the log entry. All members, also after a restart, therefore keep serving the same files.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use replication::Replica;
@@ -12,11 +13,11 @@ use tftp_core::state::TftpState;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::inputs::{Changes, Inputs};
+use super::inputs::{Inputs, Opened};
 use super::render::{Role, Trial};
 use crate::files::{Accepted, Files, OpenFile, Proposal};
 use crate::rules::Naming;
-use crate::rules::template::trial::{Objection, Verdict, device_of};
+use crate::rules::template::trial::{Objection, device_of};
 use crate::rules::template::{Finding, Severity};
 
 /// How long the renderings for one change of templates, tables or a profile may take. The command waits meanwhile.
@@ -36,10 +37,9 @@ const NO_ROWS: &str = "it has no rows";
 struct Review<'a> {
     naming: &'a Naming,
     files: &'a Files,
-    replica: &'a Replica<TftpState>,
-    changes: Changes,
+    changes: &'a Opened,
     /// The templates and tables whose content changes, each with its stored version.
-    replaced: BTreeMap<FilePath, u64>,
+    replaced: BTreeMap<FilePath, Option<u64>>,
     /// A table that loses all its rows.
     emptied: Option<FilePath>,
     /// Whether objections are only warnings.
@@ -51,15 +51,15 @@ impl Naming {
     /// Refuses a change that would take files away from devices, unless it is forced.
     pub(super) async fn review(
         &self,
-        (files, replica): (&Files, &Replica<TftpState>),
+        files: &Files,
         proposal: Proposal<Replica<TftpState>>,
     ) -> Result<Accepted, String> {
         let is_guarded =
             |path: &FilePath| self.role(path).is_some() || self.templates.faults.may_be_included(path);
         let replaced = |(path, file): &(FilePath, OpenFile)| {
-            let stored = replica.local(|state| state.lookup(path))?;
+            let stored = files.local(|state| state.lookup(path))?;
             (stored.content != file.version.content && is_guarded(path))
-                .then(|| (path.clone(), stored.version))
+                .then(|| (path.clone(), Some(stored.version)))
         };
         let mut put = proposal.put.iter();
         if !put.any(|file| replaced(file).is_some() || self.names.tables().any(|table| *table == file.0)) {
@@ -68,12 +68,19 @@ impl Naming {
         // A template and a table that each suit the other's stored version may still not suit each other.
         let turn = timeout(TURN_WAIT_MAX, self.templates.turn.clone().lock_owned()).await;
         let turn = turn.map_err(|_| "other templates are being checked: try again later".to_owned())?;
+        let replaced = proposal.put.iter().filter_map(replaced).collect();
+        let mut changes = Opened::from_iter(proposal.removed.into_iter().map(|path| (path, None)));
+        changes.extend(
+            proposal
+                .put
+                .into_iter()
+                .map(|(path, file)| (path, Some(Arc::new(file)))),
+        );
         let mut review = Review {
             naming: self,
             files,
-            replica,
-            replaced: proposal.put.iter().filter_map(replaced).collect(),
-            changes: Changes::new(proposal.put, proposal.removed),
+            replaced,
+            changes: &changes,
             emptied: None,
             is_forced: proposal.is_forced,
             warnings: Vec::new(),
@@ -96,14 +103,9 @@ impl Naming {
                 "{reason} until you correct the source or remove the stored file"
             ));
         }
-        let versions = review
-            .replaced
-            .iter()
-            .map(|(path, version)| (path.clone(), Some(*version)));
-        if let Some(path) = review.replaced.keys().next() {
-            self.templates
-                .faults
-                .report(path, reason.clone(), versions.collect());
+        if let Some(path) = review.replaced.keys().next().cloned() {
+            let versions = review.replaced.into_iter().collect();
+            self.templates.faults.report(&path, reason.clone(), versions);
         }
         Err(format!(
             "{} (`files put --force` stores it anyway)",
@@ -114,10 +116,10 @@ impl Naming {
 
 impl Review<'_> {
     async fn run(&mut self) -> Result<(), Objection> {
-        for (path, file) in self.changes.clone().files() {
-            match self.naming.role(path) {
-                Some(Role::Template) if !self.replaced.contains_key(path) => {}
-                Some(role) => self.check(role, path, file).await?,
+        for (path, file) in self.changes {
+            match self.naming.role(path).zip(file.as_ref()) {
+                Some((Role::Template, _)) if !self.replaced.contains_key(path) => {}
+                Some((role, file)) => self.check(role, path, file).await?,
                 None => {}
             }
         }
@@ -128,9 +130,7 @@ impl Review<'_> {
         for (left, mut trial) in (1..=trials.len()).rev().zip(trials) {
             let share = u32::try_from(left).unwrap_or(u32::MAX);
             trial.time = deadline.saturating_duration_since(Instant::now()) / share;
-            let verdict = self.judge(&trial).await;
-            self.warnings.extend(verdict.warnings);
-            if let Some(mut objection) = verdict.objection {
+            if let Some(mut objection) = self.judge(&trial).await {
                 // A trial sees only the symptom of an empty table, but it knows the devices.
                 if let Some(table) = self.emptied.take_if(|table| trial.tables.contains(table)) {
                     objection.reason = Role::Table.blame(&table, NO_ROWS);
@@ -144,35 +144,29 @@ impl Review<'_> {
         }
     }
 
-    async fn judge(&self, trial: &Trial) -> Verdict {
-        let (pool, stored) = (&self.naming.templates.pool, || {
-            Inputs::new(self.naming, self.files)
-        });
-        let untried = match pool
-            .judge(trial, [stored(), stored().with(self.changes.clone())])
-            .await
-        {
-            Ok(verdict) => return verdict,
-            Err(untried) => untried,
+    /// Runs a trial, and keeps its warnings.
+    async fn judge(&mut self, trial: &Trial) -> Option<Objection> {
+        let pool = &self.naming.templates.pool;
+        let stored = || Inputs::new(self.naming, self.files);
+        let mut changed = stored();
+        changed.changes = Some(self.changes);
+        let failure = match pool.judge(trial, [stored(), changed]).await {
+            Ok(verdict) => {
+                self.warnings.extend(verdict.warnings);
+                return verdict.objection;
+            }
+            Err(failure) => failure,
         };
-        let reason = Role::Template.blame(&trial.template, format!("it cannot be tried: {}", untried.reason));
+        let reason = Role::Template.blame(&trial.template, format!("it cannot be tried: {failure}"));
         // Stored files that end their worker must not keep a correction out.
-        if untried.is_beyond_limit
+        if failure.is_beyond_limit()
             && let Err(alone) = pool.judge(trial, [stored(), stored()]).await
-            && alone.is_beyond_limit
+            && alone.is_beyond_limit()
         {
-            return Verdict {
-                objection: None,
-                warnings: vec![format!("{reason}, also without the change")],
-            };
+            self.warnings.push(format!("{reason}, also without the change"));
+            return None;
         }
-        Verdict {
-            objection: Some(Objection {
-                reason,
-                devices: String::new(),
-            }),
-            warnings: Vec::new(),
-        }
+        Some(reason.into())
     }
 
     /// Objects to a file that is in a worse state than the one that it replaces, as far as that shows without a request.
@@ -208,10 +202,7 @@ impl Review<'_> {
     }
 
     fn object_to(&mut self, role: Role, path: &FilePath, reason: &str) -> Result<(), Objection> {
-        self.object(Objection {
-            reason: role.blame(path, reason),
-            devices: String::new(),
-        })
+        self.object(role.blame(path, reason).into())
     }
 
     fn object(&mut self, objection: Objection) -> Result<(), Objection> {
@@ -269,10 +260,10 @@ impl Review<'_> {
     async fn stored_templates(&self) -> Vec<FilePath> {
         let (names, faults) = (&self.naming.names, &self.naming.templates.faults);
         let mut templates = Vec::from_iter(names.named_templates());
-        templates.extend(self.replica.local(|state| faults.learned(state)));
+        templates.extend(self.files.local(|state| faults.learned(state)));
         let (wanted, mut last) = (templates.len() + TRIALS_MAX + 1, String::new());
         for _ in 0..SEARCHED_MAX / SEARCHED_AT_ONCE {
-            let page = self.replica.local(|state| {
+            let page = self.files.local(|state| {
                 let files = state.files_after(&last).take(SEARCHED_AT_ONCE);
                 Vec::from_iter(files.map(|(path, _)| path.clone()))
             });

@@ -11,20 +11,19 @@ use std::time::Duration;
 use base::error_chain;
 use rustix::process::Signal;
 use serde::Serialize;
-use tftp_core::path::FilePath;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufStream};
 use tokio::net::UnixStream;
 use tokio::process::Child;
 use tokio::time::timeout;
 
+use super::RenderError;
 use super::inputs::Inputs;
-use super::render::{self, CPU_SECONDS_MAX, Found, HEAP_BYTES_MAX, Job, Reply, Role, Task, Trial};
+use super::render::{self, CPU_SECONDS_MAX, Found, HEAP_BYTES_MAX, Reply, Task};
 use crate::files::OpenFile;
-use crate::rules::template::trial::Verdict;
-use crate::rules::template::{Finding, OUTPUT_BYTES_MAX, TemplateError};
+use crate::rules::template::OUTPUT_BYTES_MAX;
 
 /// Wall-clock timeout of a job, for a worker that is paused or starved of CPU time.
-const JOB_WAIT_MAX: Duration = Duration::from_secs(120);
+pub(super) const JOB_WAIT_MAX: Duration = Duration::from_secs(120);
 /// How long to wait for a worker's exit status after its socket has failed.
 const EXIT_WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -35,9 +34,24 @@ pub(super) struct Worker {
     process: Option<Child>,
 }
 
+/// A task with its files. A trial has those before the change, and then those after it.
+pub(super) struct Work<'a, 'b> {
+    pub(super) task: Task,
+    /// The files that follow the task.
+    pub(super) files: &'a [&'a OpenFile],
+    /// The tables whose hashes the task has.
+    pub(super) tables: &'a [Arc<OpenFile>],
+    /// Opens what the template includes.
+    pub(super) inputs: &'a mut [Inputs<'b>],
+}
+
 /// Why a worker did not finish its job. Each message follows the template's name, and a TFTP ERROR packet truncates it.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WorkerFailure {
+    #[error("{}", RenderError::Busy)]
+    Busy,
+    #[error("its worker has sent the reply to another task")]
+    WrongReply,
     #[error("could not start a worker: {0}")]
     Start(io::Error),
     #[error("it takes more than {CPU_SECONDS_MAX} s of CPU time")]
@@ -57,8 +71,9 @@ pub(super) enum WorkerFailure {
 }
 
 impl WorkerFailure {
-    pub(super) const fn is_timeout(&self) -> bool {
-        matches!(self, Self::Cpu | Self::Stalled)
+    /// Whether the files are to blame, because they exceed a worker's limits.
+    pub(super) const fn is_beyond_limit(&self) -> bool {
+        matches!(self, Self::Cpu | Self::Memory)
     }
 }
 
@@ -80,71 +95,22 @@ impl Worker {
         Ok(Self { socket, process })
     }
 
-    /// Returns the rendered file, or the template's error. `tables` must match `job.tables`. After an I/O error, call
-    /// [`Worker::failure`].
-    pub(super) async fn render(
-        &mut self,
-        job: &Job,
-        template: &OpenFile,
-        tables: &[Arc<OpenFile>],
-        inputs: &mut Inputs<'_>,
-    ) -> io::Result<Result<Vec<u8>, TemplateError>> {
-        let rendering = async {
-            let contents = tables.iter().map(|table| table.version.content).collect();
-            self.write(&Task::Render(Box::new(job.clone()), contents)).await?;
-            self.send(template).await?;
-            match self
-                .supply(&job.template, tables, std::slice::from_mut(inputs))
-                .await?
-            {
-                Reply::Rendered => Ok(Ok(self.receive().await?)),
-                Reply::Failed(error) => Ok(Err(error)),
-                _ => Err(io::ErrorKind::InvalidData.into()),
-            }
-        };
-        timeout(JOB_WAIT_MAX, rendering).await?
-    }
-
-    /// Runs a trial. Each argument has the files before the change, and then those after it. After an I/O error, call
-    /// [`Worker::failure`].
-    pub(super) async fn judge(
-        &mut self,
-        trial: &Trial,
-        templates: &[Arc<OpenFile>; 2],
-        tables: &[Arc<OpenFile>],
-        inputs: &mut [Inputs<'_>; 2],
-    ) -> io::Result<Verdict> {
-        let judging = async {
-            let contents = tables.iter().map(|table| table.version.content).collect();
-            self.write(&Task::Judge(Box::new(trial.clone()), contents))
-                .await?;
-            for template in templates {
-                self.send(template).await?;
-            }
-            match self.supply(&trial.template, tables, inputs).await? {
-                Reply::Judged(verdict) => Ok(verdict),
-                _ => Err(io::ErrorKind::InvalidData.into()),
-            }
-        };
-        timeout(JOB_WAIT_MAX, judging).await?
-    }
-
-    /// Sends the files that the worker requests, and returns its first other reply.
-    async fn supply(
-        &mut self,
-        template: &FilePath,
-        tables: &[Arc<OpenFile>],
-        inputs: &mut [Inputs<'_>],
-    ) -> io::Result<Reply> {
+    /// Has the worker do a task, and sends it the files that it requests. Returns its first other reply. After an I/O
+    /// error, call [`Worker::failure`].
+    pub(super) async fn run(&mut self, work: &mut Work<'_, '_>) -> io::Result<Reply> {
+        self.write(&work.task).await?;
+        for file in work.files {
+            self.send(file).await?;
+        }
         loop {
-            match self.reply().await? {
+            match postcard::from_bytes(&self.receive().await?).map_err(io::Error::other)? {
                 Reply::SendTable(index) => {
-                    let table = tables.get(index).ok_or(io::ErrorKind::InvalidData)?;
+                    let table = work.tables.get(index).ok_or(io::ErrorKind::InvalidData)?;
                     self.send(table).await?;
                 }
                 Reply::Include(version, name) => {
-                    let inputs = inputs.get_mut(version).ok_or(io::ErrorKind::InvalidData)?;
-                    let file = inputs.include(template, &name).await;
+                    let inputs = work.inputs.get_mut(version).ok_or(io::ErrorKind::InvalidData)?;
+                    let file = inputs.include(work.task.path(), &name).await;
                     let found: Found = file.clone().map(|file| file.is_some());
                     self.write(&found).await?;
                     match file {
@@ -152,34 +118,14 @@ impl Worker {
                         Ok(None) | Err(_) => self.socket.flush().await?,
                     }
                 }
+                Reply::Rendered(_) => return self.receive().await.map(Reply::Rendered),
                 reply => return Ok(reply),
             }
         }
     }
 
-    /// Checks `file` as the template or table `path`. After an I/O error, call [`Worker::failure`].
-    pub(super) async fn check(
-        &mut self,
-        role: Role,
-        path: &FilePath,
-        file: &OpenFile,
-    ) -> io::Result<Finding> {
-        let checking = async {
-            self.write(&Task::Check(role, path.clone())).await?;
-            self.send(file).await?;
-            match self.reply().await? {
-                Reply::Checked(finding) => Ok(finding),
-                _ => Err(io::ErrorKind::InvalidData.into()),
-            }
-        };
-        timeout(JOB_WAIT_MAX, checking).await?
-    }
-
     /// Stops the worker, and determines the cause of `error` from its exit status.
     pub(super) async fn failure(self, error: io::Error) -> WorkerFailure {
-        if error.kind() == io::ErrorKind::TimedOut {
-            return WorkerFailure::Stalled;
-        }
         drop(self.socket);
         let Some(mut process) = self.process else {
             return WorkerFailure::Io(error);
@@ -199,10 +145,6 @@ impl Worker {
         let bytes = postcard::to_stdvec(message).map_err(io::Error::other)?;
         self.socket.write_u64(bytes.len() as u64).await?;
         self.socket.write_all(&bytes).await
-    }
-
-    async fn reply(&mut self) -> io::Result<Reply> {
-        postcard::from_bytes(&self.receive().await?).map_err(io::Error::other)
     }
 
     async fn send(&mut self, file: &OpenFile) -> io::Result<()> {

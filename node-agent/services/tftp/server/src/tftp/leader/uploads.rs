@@ -79,9 +79,10 @@ impl Leader {
             let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
             return self.refuse(key, &request.path, &refusal);
         }
-        let Some((name, terms)) = options
-            .naming
-            .of_upload(&options.uploads, &request.path, key.client())
+        let Some((name, terms)) =
+            options
+                .naming
+                .of_upload(&options.uploads, &request.path, key.client(), None)
         else {
             let message = "uploading a file with this name is not allowed";
             let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");

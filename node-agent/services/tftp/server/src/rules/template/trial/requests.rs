@@ -6,6 +6,7 @@ use regex_lite::Regex;
 use regex_syntax::hir::{Class, Hir, HirKind};
 use serde::{Deserialize, Serialize};
 
+use crate::rules::names::named_groups;
 use crate::rules::template::TemplateRequest;
 use crate::rules::template::table::parse_mac;
 
@@ -124,22 +125,13 @@ impl Requests {
         } else {
             std::net::Ipv6Addr::LOCALHOST.into()
         };
-        let (matched, names) = (
-            self.pattern.captures(name),
-            self.pattern.capture_names().flatten(),
-        );
-        let groups = names.filter_map(|group| {
-            Some((
-                group.to_owned(),
-                matched.as_ref()?.name(group)?.as_str().to_owned(),
-            ))
-        });
+        let matched = self.pattern.captures(name);
         Request {
             request: TemplateRequest {
                 query: query.finish(),
                 ..TemplateRequest::new(name, client, Some(server))
             },
-            groups: groups.collect(),
+            groups: matched.map_or_else(Vec::new, |matched| named_groups(&self.pattern, &matched)),
         }
     }
 }
