@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::CERTIFICATE;
 use crate::config::group::{GroupConfig, Options};
+use crate::config::{CERTIFICATE, Document};
 
 /// The part of a member's status about the group's configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +28,9 @@ pub struct ConfigShown {
     pub is_from_files: bool,
     /// The options, and the content of their files.
     pub config: GroupConfig,
+    /// The owner of each document that has one, as in [`Origins`].
+    #[serde(default)]
+    pub owners: BTreeMap<Document, Writer>,
     /// The machine's settings in the responding member's file, as they are written there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<Options>,
@@ -141,6 +144,19 @@ pub struct EditConfig {
     pub keeps_rules: bool,
 }
 
+impl EditConfig {
+    /// A request of [`Writer::Edit`] that gives the `named` options the values that they have in `wanted`.
+    #[must_use]
+    pub fn copying(named: impl IntoIterator<Item = String>, wanted: &GroupConfig, take_over: bool) -> Self {
+        let mut edit = Self::default();
+        (edit.named, edit.writer, edit.take_over) = (named.into_iter().collect(), Writer::Edit, take_over);
+        edit.named
+            .iter()
+            .for_each(|option| edit.config.copy(option, wanted));
+        edit
+    }
+}
+
 /// The response to [`EditConfig`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -176,7 +192,7 @@ pub struct FilesRequest {
     pub confirm: bool,
 }
 
-/// The response to [`FilesRequest`]. The files are in force if both lists are empty.
+/// The response to [`FilesRequest`]. The files are in force if all lists are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct FilesOutcome {
@@ -186,6 +202,8 @@ pub struct FilesOutcome {
     pub changes: Vec<OptionChange>,
     /// What needs an administrator.
     pub refused: Vec<String>,
+    /// The part of that which [`FilesRequest::confirm`] releases, without the advice to do so.
+    pub held: Vec<String>,
     /// What needs the other members' files, or a restart.
     pub waiting: Vec<String>,
 }

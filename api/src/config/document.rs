@@ -2,13 +2,16 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use super::group::KIND;
 
 /// A hub's certificate and key, after the object that holds them. They are in no document.
 pub const CERTIFICATE: [&str; 3] = ["service.tls", "service.tls.certFile", "service.tls.keyFile"];
 
 /// Options that one owner supplies together.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum Document {
     /// `addresses`, `virtualMac`, `timing` and `continuousBackup`.
     Group,

@@ -30,19 +30,16 @@ fn apply_replaces_only_a_document_that_it_owns_and_warns_before_it_removes_a_rul
         let owned = "the members' files own the service's options";
         says("config apply @", &limit, 1, &[owned, "--take-over"])?;
         says("config apply @ --check", &limit, 1, &[owned])?;
+        let missing = ["service.names is missing"];
+        says("config apply @ --take-over --yes", &limit, 1, &missing)?;
         says(
             "config diff @",
             &limit,
             3,
             &[owned, "the access rule for `^keys/`"],
         )?;
-        says(
-            "config apply @",
-            &file(refusing("^keys/")),
-            0,
-            &["version 1 is unchanged"],
-        )?;
         let same = file(refusing("^keys/"));
+        says("config apply @", &same, 0, &["version 1 is unchanged"])?;
         says(
             "config apply @ --take-over --check",
             &same,
@@ -119,6 +116,23 @@ fn taken_address_is_refused_and_blocked_or_unconfirmed_change_is_rolled_back() -
         machines.cli("config confirm")?;
         ensure!(next()?.0 == 0);
         Ok(())
+    })
+}
+
+#[test]
+fn unconfirmed_takeover_that_changes_no_option_is_rolled_back() -> anyhow::Result<()> {
+    on_three(rule("old"), |machines| {
+        let owners = "the service's options belong to the members' files";
+        eventually("the group stores its options", DEADLINE, || {
+            machines.cli_says("config show", 0, "version 1")
+        })?;
+        machines.cli_says(
+            "config edit --editor true --take-over --try 1s",
+            0,
+            "version 2 is committed",
+        )?;
+        await_history(machines, "not confirmed in time")?;
+        machines.cli_says("config show", 0, owners).map(drop)
     })
 }
 

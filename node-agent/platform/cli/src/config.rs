@@ -8,14 +8,12 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use admin_client::endpoints::VersionQuery;
 use admin_client::leader::Leader;
 use anyhow::Context;
 use base::printable;
 use futures::future::join_all;
 use member::config::{ServiceCheck, document};
 use operator_api::admin::config::{ApplyConfig, ConfigShown, EditConfig, FilesRequest, Writer};
-use operator_api::config::Document;
 use operator_api::config::group::{FILE_OPTIONS, Options};
 
 use crate::change::Changes;
@@ -323,7 +321,7 @@ async fn show(
     file: Option<&str>,
     is_yaml: bool,
 ) -> anyhow::Result<String> {
-    let (shown, member) = newest(group, version).await?;
+    let (shown, _) = newest(group, version).await?;
     if let Some(option) = file {
         return shown
             .config
@@ -338,15 +336,11 @@ async fn show(
         ""
     };
     writeln!(output::stderr(), "version {}{source}", shown.version)?;
-    let version = Some(shown.version);
-    let origins = member.config_origins(&VersionQuery { version }).await?;
-    for document in Document::ALL {
-        let owner = origins.iter().find(|(option, _)| document.has(option));
-        let owner = match owner.and_then(|(_, writers)| writers.first()) {
-            None => continue,
-            Some(Writer::File | Writer::Flags) => "the members' files",
-            Some(Writer::Operator) => "the operator",
-            Some(_) => "the commands",
+    for (document, owner) in shown.owners {
+        let owner = match owner {
+            Writer::File => "the members' files",
+            Writer::Operator => "the operator",
+            _ => "the commands",
         };
         writeln!(output::stderr(), "{document} belong to {owner}")?;
     }

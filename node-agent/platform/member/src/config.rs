@@ -54,7 +54,6 @@ pub use change::ChangeError;
 pub use check::{Checked, ServiceCheck, usable_virtual_ips, virtual_ips};
 pub use comparison::{Comparison, Difference, Digests, Step, Tally};
 pub use effective::{Effective, Part};
-pub use effects::effects;
 pub use live::{LiveConfig, Reconfigure, Setup};
 pub use own_files::OwnFiles;
 pub use restore::{TRIAL_MEMBER, check_restore, options_in_backup};

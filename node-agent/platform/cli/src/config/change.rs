@@ -4,19 +4,15 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use admin_client::endpoints::VersionQuery;
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError};
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use base::printable;
 use futures::future::join_all;
-use member::config::effects;
 use operator_api::admin::Difference;
-use operator_api::admin::config::{
-    ApplyConfig, ConfigApplied, ConfigEdited, ConfigShown, EditConfig, OptionChange, Writer,
-};
-use operator_api::config::group::{FILE_OPTIONS, GroupConfig};
-use operator_api::config::{CERTIFICATE, Document};
+use operator_api::admin::config::{ApplyConfig, ConfigEdited, EditConfig, OptionChange};
+use operator_api::config::Document;
+use operator_api::config::group::FILE_OPTIONS;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -53,25 +49,6 @@ pub(super) async fn preview(member: AdminClient, mut edit: EditConfig) -> Result
     member.edit_config(&edit).await
 }
 
-fn replacement(current: &ConfigShown, wanted: &GroupConfig) -> ConfigEdited {
-    let (mut wanted, mut preview) = (wanted.clone(), ConfigEdited::default());
-    for (option, text) in current
-        .config
-        .files
-        .iter()
-        .filter(|(option, _)| wanted.options.contains_key(*option))
-    {
-        wanted.files.entry(option.clone()).or_insert_with(|| text.clone());
-    }
-    // A certificate is in no document, so no rollback changes it.
-    CERTIFICATE
-        .iter()
-        .for_each(|option| wanted.copy(option, &current.config));
-    (preview.version, preview.changes) = (current.version, OptionChange::between(&current.config, &wanted));
-    preview.effects = effects(&current.config, &wanted, &|_| None);
-    preview
-}
-
 pub(super) fn lines(change: &OptionChange) -> String {
     let shown = |value: &Option<Value>| match value {
         Some(Value::String(file)) if FILE_OPTIONS.contains(&change.option.as_str()) => printable(file),
@@ -105,13 +82,6 @@ pub(super) fn explain(preview: &ConfigEdited) -> std::io::Result<()> {
     ))
 }
 
-fn expect_admitted(preview: &ConfigEdited) -> anyhow::Result<()> {
-    preview
-        .refusal
-        .as_ref()
-        .map_or(Ok(()), |why| Err(anyhow::anyhow!(printable(why))))
-}
-
 /// The changes of options, as `--check` and `--json` print them.
 pub(super) fn differences(changes: &[OptionChange]) -> impl Iterator<Item = Difference> {
     changes.iter().map(|OptionChange { option, from, to }| {
@@ -122,7 +92,9 @@ pub(super) fn differences(changes: &[OptionChange]) -> impl Iterator<Item = Diff
 
 /// Explains a change. Returns whether a person has confirmed it, and fails if the person declines.
 fn confirm(preview: &ConfigEdited, yes: bool) -> anyhow::Result<bool> {
-    expect_admitted(preview)?;
+    if let Some(why) = &preview.refusal {
+        bail!(printable(why));
+    }
     explain(preview)?;
     let asks = !yes && !preview.effects.is_empty() && output::is_interactive();
     if asks {
@@ -142,8 +114,7 @@ pub(super) async fn apply_file(
     if changes.are_wanted() {
         let preview = group.read(|client| preview(client, edit.clone())).await?;
         if changes.check {
-            expect_admitted(&preview)?;
-            explain(&preview)?;
+            confirm(&preview, true)?;
         }
         changes.note(differences(&preview.changes));
     }
@@ -169,15 +140,7 @@ pub(super) async fn apply(group: &Leader, mut edit: EditConfig, terms: &Terms) -
         .await?;
     let changed = Vec::from_iter(edited.changes.into_iter().map(|change| change.option));
     let tried = edit.try_seconds.filter(|_| !changed.is_empty());
-    let mut text = rolled_out(
-        group,
-        ConfigApplied {
-            version: edited.version,
-            is_new: edited.is_new,
-            changed,
-        },
-    )
-    .await;
+    let mut text = rolled_out(group, edited.version, edited.is_new.then_some(&changed)).await;
     text.extend(tried.map(|seconds| {
         format!("run `quorate-agent config confirm` within {seconds} s, or the group rolls it back\n")
     }));
@@ -208,21 +171,10 @@ pub(super) async fn rollback(
     let (wanted, _) = newest(group, Some(version)).await?;
     // The current version may be unreadable, which is a reason to roll back.
     if let Ok((current, member)) = newest(group, None).await {
-        let mut preview = replacement(&current, &wanted.config);
-        let owners = member.config_origins(&VersionQuery { version: None }).await?;
-        let is_of_files = |document: &Document| {
-            let mut owners = owners.iter().filter(|(option, _)| document.has(option));
-            owners.any(|(_, writers)| writers.contains(&Writer::File))
-        };
-        let changed = preview
-            .changes
-            .iter()
-            .filter_map(|change| Document::of(&change.option));
-        // The leader decides too, but `--check` does not ask it.
-        preview.refusal = changed
-            .filter(|_| changes.check && !take_over)
-            .find(is_of_files)
-            .map(|document| format!("the members' files own {document}: edit those, or pass --take-over"));
+        let mut named = wanted.config.changes(&current.config);
+        // A certificate is in no document, so no rollback changes it.
+        named.retain(|option| Document::of(option).is_some());
+        let mut preview = preview(member, EditConfig::copying(named, &wanted.config, take_over)).await?;
         for option in ["service.tokensFile", "service.usersFile"] {
             if wanted.config.files.contains_key(option)
                 && wanted.config.files.get(option) != current.config.files.get(option)
@@ -247,27 +199,23 @@ pub(super) async fn rollback(
     let applied = group
         .ask(|client, _| async move { client.apply_config(request).await })
         .await?;
-    changes.say(rolled_out(group, applied).await.trim_end())?;
+    let changed = applied.is_new.then_some(&applied.changed);
+    changes.say(rolled_out(group, applied.version, changed).await.trim_end())?;
     changes.finish()
 }
 
+/// Says what has become of a change. `changed` has the options that it has changed; `None` if it has made no new version.
+fn describe(version: u64, changed: Option<&Vec<String>>) -> String {
+    match changed.map(|changed| changed.join(", ")).as_deref() {
+        None => format!("version {version} is unchanged"),
+        Some("") => format!("version {version} is committed, and changes no option"),
+        Some(changed) => format!("version {version} is committed, and changes {changed}"),
+    }
+}
+
 /// Waits for the members, and describes the outcome.
-async fn rolled_out(
-    group: &Leader,
-    ConfigApplied {
-        version,
-        is_new,
-        changed,
-    }: ConfigApplied,
-) -> String {
-    let mut text = match (is_new, changed.is_empty()) {
-        (false, _) => format!("version {version} is unchanged\n"),
-        (true, true) => format!("version {version} is committed, and changes no option\n"),
-        (true, false) => format!(
-            "version {version} is committed, and changes {}\n",
-            changed.join(", ")
-        ),
-    };
+async fn rolled_out(group: &Leader, version: u64, changed: Option<&Vec<String>>) -> String {
+    let mut text = describe(version, changed) + "\n";
     let members = listing::all_members(group).await.into_iter();
     let deadline = Instant::now() + ROLLOUT_WAIT;
     for line in join_all(members.map(|(client, _)| await_member(client, version, deadline))).await {

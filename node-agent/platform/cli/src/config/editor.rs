@@ -6,7 +6,7 @@ use std::process::Command;
 use admin_client::leader::Leader;
 use anyhow::{Context as _, ensure};
 use member::config::{ServiceCheck, document};
-use operator_api::admin::config::{EditConfig, Writer};
+use operator_api::admin::config::EditConfig;
 use operator_api::config::group::KIND;
 
 use super::change::{Terms, apply};
@@ -41,20 +41,16 @@ pub(super) async fn edit(
         "the editor `{editor}` failed, so nothing was changed"
     );
     let applied = async {
-        let (document, mut edit) = (document::read(file.path(), kind, check)?, EditConfig::default());
+        let document = document::read(file.path(), kind, check)?;
         warn(&document.warnings)?;
         shown.config.files.clear();
-        edit.named.extend(document.config.changes(&shown.config));
-        edit.named
-            .iter()
-            .for_each(|option| edit.config.copy(option, &document.config));
+        let named = document.config.changes(&shown.config);
+        let mut edit = EditConfig::copying(named, &document.config, terms.take_over);
         // An unchanged file takes the service's options over.
         if edit.named.is_empty() {
             edit.named.insert(KIND.to_owned());
         }
-        edit.take_over = terms.take_over;
-        (edit.writer, edit.if_version, edit.comment) =
-            (Writer::Edit, Some(shown.version), "config edit".to_owned());
+        (edit.if_version, edit.comment) = (Some(shown.version), "config edit".to_owned());
         apply(group, edit, terms).await
     };
     let applied = applied.await;

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use admin_client::AdminClient;
 use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError};
 use anyhow::{Context as _, ensure};
 use base::printable;
 use member::config::document;
@@ -80,15 +80,9 @@ pub(super) async fn confirm(group: &Leader) -> anyhow::Result<String> {
     };
     let (members, mut obstacles, mut held) = (responding(group).await, Vec::new(), BTreeSet::new());
     for member in &members {
-        let refused = member
-            .apply_files(&FilesRequest::default())
-            .await
-            .unwrap_or_default()
-            .refused;
-        held.extend(refused.into_iter().filter(|why| why.contains("config confirm")));
+        held.extend(apply_files(member, FilesRequest::default()).await?.held);
     }
     for why in &held {
-        let why = why.split(". If you mean that").next().unwrap_or(why);
         writeln!(output::stderr(), "held: {}", printable(why))?;
     }
     ensure!(
@@ -96,8 +90,7 @@ pub(super) async fn confirm(group: &Leader) -> anyhow::Result<String> {
         "nothing was changed"
     );
     for member in members {
-        // A member of the previous release lacks the route.
-        let outcome = member.apply_files(&asked).await.unwrap_or_default();
+        let outcome = apply_files(&member, asked).await?;
         if !outcome.changes.is_empty() {
             return Ok(describe(&outcome) + "\n");
         }
@@ -111,6 +104,14 @@ pub(super) async fn confirm(group: &Leader) -> anyhow::Result<String> {
             None => error,
         })?;
     Ok(format!("version {version} stays in force\n"))
+}
+
+async fn apply_files(member: &AdminClient, asked: FilesRequest) -> Result<FilesOutcome, ClientError> {
+    match member.apply_files(&asked).await {
+        // A member of the previous release lacks the route, and holds nothing that this releases.
+        Err(ClientError::Refused { status, .. }) if status == 404 => Ok(FilesOutcome::default()),
+        outcome => outcome,
+    }
 }
 
 fn describe(FilesOutcome { version, changes, .. }: &FilesOutcome) -> String {

@@ -72,16 +72,12 @@ impl LiveConfig {
                 .or_own_files(&Version::default())
                 .map(|(config, owners)| (config, Some(owners)))?,
         };
-        let mut edit = EditConfig::default();
-        (edit.writer, edit.take_over) = (Writer::Edit, take_over);
-        edit.named.extend(config.changes(current));
-        edit.named.retain(|option| Document::of(option).is_some());
+        let mut named = config.changes(current);
+        named.retain(|option| Document::of(option).is_some());
         if certificate::is_newer(&config, current) {
-            edit.named.extend(CERTIFICATE.map(str::to_owned));
+            named.extend(CERTIFICATE.map(str::to_owned));
         }
-        edit.named
-            .iter()
-            .for_each(|option| edit.config.copy(option, &config));
+        let edit = EditConfig::copying(named, &config, take_over);
         ensure!(
             config.kind() == current.kind() || current.kind().is_none(),
             "it is not a configuration of this group's service"

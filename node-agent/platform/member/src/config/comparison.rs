@@ -89,10 +89,21 @@ pub enum Step {
     Wait(String),
     /// It needs an administrator.
     Refuse(String),
+    /// It needs `config confirm`, which the text does not say; see [`Step::advice`].
+    Held(String),
+    /// Its request has not been committed, and is sent again.
+    Failed(String),
     /// The leader has refused its request.
     Invalid(String),
     /// The files have options that were in force before the commands changed them.
     Note(String),
+}
+
+impl Step {
+    /// The text of [`Step::Held`], with what to do.
+    pub fn advice(why: &str) -> String {
+        format!("{why}. To apply these files, run `quorate-agent config confirm`")
+    }
 }
 
 impl Difference {
@@ -121,18 +132,18 @@ impl Difference {
     pub fn step(&self, tally: Tally, asked: FilesRequest) -> Step {
         let text = |why: &str| self.not_in_force(why);
         let is_agreed = self.vote.is_none() || tally.is_majority(self.is_urgent);
-        let refusal = self.unreadable.clone().or_else(|| {
-            let why = self
-                .held
-                .as_ref()
-                .filter(|_| !asked.confirm || self.needs_reload && !asked.reload)?;
-            let remedy = match self.foreign {
-                Some(_) => "add --yes",
-                None if self.needs_reload => "run `quorate-agent config reload --yes` on this machine",
-                None => "run `quorate-agent config confirm`",
-            };
-            Some(format!("{why}. If you mean that, {remedy}"))
+        let is_released = asked.confirm && (asked.reload || !self.needs_reload);
+        let held = self.held.as_ref().filter(|_| !is_released).map(|why| {
+            let refuse = |remedy: &str| Step::Refuse(text(&format!("{why}. If you mean that, {remedy}")));
+            match self.foreign {
+                Some(_) => refuse("add --yes"),
+                None if self.needs_reload => {
+                    refuse("run `quorate-agent config reload --yes` on this machine")
+                }
+                None => Step::Held(text(why)),
+            }
         });
+        let refusal = self.unreadable.as_deref().map(text).map(Step::Refuse).or(held);
         match (self.foreign.filter(|_| !asked.take_over), refusal) {
             (Some(_), _) if self.options.is_empty() => Step::None,
             (Some(document), _) if self.edited.is_empty() => {
@@ -143,13 +154,11 @@ impl Difference {
             _ if self.edited.is_empty() && self.foreign.is_none() && !(asked.confirm && is_agreed) => {
                 let advice = "update them from `quorate-agent config show`";
                 match is_agreed {
-                    true => Step::Refuse(text(&format!(
-                        "{advice}, or compare them with `config diff` and apply them with `config confirm`"
-                    ))),
+                    true => Step::Held(text(&format!("{advice}, or compare them with `config diff`"))),
                     false => Step::Wait(text(advice)),
                 }
             }
-            (_, Some(why)) => Step::Refuse(text(&why)),
+            (_, Some(refusal)) => refusal,
             _ if is_agreed => Step::Submit,
             _ if self.foreign.is_some() => Step::Wait(text(
                 "give most members the same options, reload them, and repeat this",

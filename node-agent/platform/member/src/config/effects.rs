@@ -49,7 +49,7 @@ fn text(value: &Value) -> String {
 }
 
 /// Describes the effects that an administrator should confirm. `files_of` counts the files of a source.
-pub fn effects(
+pub(super) fn effects(
     current: &GroupConfig,
     next: &GroupConfig,
     files_of: &dyn Fn(&str) -> Option<usize>,

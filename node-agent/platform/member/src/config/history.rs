@@ -17,10 +17,12 @@ impl LiveConfig {
     pub fn shown(&self, version: Option<u64>) -> anyhow::Result<ConfigShown> {
         let version = version.unwrap_or_else(|| self.node().config().borrow().version());
         let stored = self.version(version)?;
+        let (config, owners) = self.or_own_files(&stored)?;
         Ok(ConfigShown {
             version,
             is_from_files: stored.config.is_none(),
-            config: self.or_own_files(&stored)?.0,
+            owners: owners.named(&config, self.own().deployment() == Deployment::Local),
+            config,
             machine: Some(machine_settings(
                 &self.0.state.borrow().written,
                 self.own().service.kind(),
@@ -97,14 +99,8 @@ impl LiveConfig {
         if let Some(config) = &version.config {
             return Ok((config.clone(), version.owners.clone()));
         }
-        let config = self.own_files(false)?;
+        let config = Effective::own((*self.own()).clone()).exported(false)?;
         let owners = Owners::of_files(&config);
         Ok((config, owners))
-    }
-
-    /// The group's options in this member's own file, with the content of the files that they name.
-    pub(super) fn own_files(&self, is_managed: bool) -> anyhow::Result<GroupConfig> {
-        let own = self.0.own.borrow().clone();
-        Effective::own((*own).clone()).exported(is_managed)
     }
 }

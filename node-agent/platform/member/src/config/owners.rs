@@ -5,7 +5,7 @@
 //!   had several writers under an earlier release belongs to the commands, with its content unchanged.
 //! - A certificate has no owner. A command replaces it only by a newer one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{bail, ensure};
 use operator_api::admin::config::{EditConfig, OptionChange, Origins, Writer};
@@ -87,25 +87,21 @@ impl Owners {
         self.began_with_files && !self.origins.keys().any(|option| self.is_commanded(option))
     }
 
-    /// The owner of each option that `config` sets, named by its usual writer. A document without options has its [`marker`].
-    pub(super) fn origins(&self, config: &GroupConfig, is_local: bool) -> Origins {
-        let is_empty = |document: &Document| !config.options.keys().any(|option| document.has(option));
-        let markers = Vec::from_iter(Document::ALL.into_iter().filter(is_empty).map(marker));
-        let owner = |option: &str| {
-            let writer = match self.of(Document::of(option)?, config)? {
-                _ if config.is_managed => Writer::Operator,
-                Owner::Files if !is_local => Writer::File,
-                _ => Writer::Apply,
-            };
-            Some((option.to_owned(), [writer].into()))
+    /// The owner of each document of `config` that has one, named by its usual writer.
+    pub(super) fn named(&self, config: &GroupConfig, is_local: bool) -> BTreeMap<Document, Writer> {
+        let named = |document| match self.of(document, config)? {
+            _ if config.is_managed => Some((document, Writer::Operator)),
+            Owner::Files if !is_local => Some((document, Writer::File)),
+            _ => Some((document, Writer::Apply)),
         };
-        config
-            .options
-            .keys()
-            .map(String::as_str)
-            .chain(markers)
-            .filter_map(owner)
-            .collect()
+        Document::ALL.into_iter().filter_map(named).collect()
+    }
+
+    /// Like [`Self::named`], for each option that `config` sets.
+    pub(super) fn origins(&self, config: &GroupConfig, is_local: bool) -> Origins {
+        let named = self.named(config, is_local);
+        let owner = |option: &String| Some((option.clone(), [*named.get(&Document::of(option)?)?].into()));
+        config.options.keys().filter_map(owner).collect()
     }
 
     /// The documents that have another owner in `next`. A free one counts only if none of its options changes.
@@ -249,7 +245,7 @@ impl Request<'_> {
         }
         let is_recorded = |option: &&String| asking == Owner::Commands || next.options.contains_key(*option);
         owners.record(changed.iter().filter(is_recorded), writer);
-        if writer == Writer::Apply && !self.edit.take_over {
+        if writer == Writer::Apply {
             self.refuse_omission(next)?;
         }
         Ok(owners)
@@ -263,7 +259,7 @@ impl Request<'_> {
             if !named.contains(option) && !self.owners.writers(option).contains(&Writer::Apply) {
                 bail!(
                     "{lapse}. The file replaces all options, and this one comes from {}: add it from `quorate-agent config \
-                     show`, set it to null, or pass --take-over",
+                     show`, or set it to null",
                     Writer::list(&self.owners.writers(option))
                 );
             }

@@ -158,7 +158,7 @@ impl LiveConfig {
                 for document in Document::ALL {
                     // A takeover ends with the change for which it was made.
                     let is_undone = !kept.changes(&config).iter().any(|option| document.has(option));
-                    if is_undone && options.iter().any(|option| document.has(option)) {
+                    if is_undone && (is_whole || options.iter().any(|option| document.has(option))) {
                         next.owners.copy(document, &owners, &config);
                     }
                 }

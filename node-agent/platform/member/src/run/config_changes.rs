@@ -56,6 +56,8 @@ async fn write_files(live: &LiveConfig, monitor: &Monitor) {
             let (patience, text) = match step {
                 Step::None | Step::Submit => continue,
                 Step::Refuse(text) | Step::Invalid(text) => (Duration::ZERO, text),
+                Step::Held(why) => (Duration::ZERO, Step::advice(&why)),
+                Step::Failed(text) => (GRACE, text),
                 Step::Wait(text) => (ROLLOUT, text),
                 Step::Note(text) => (Duration::MAX, text),
             };
@@ -172,7 +174,7 @@ async fn submit(live: &LiveConfig, edit: EditConfig, difference: &Difference) ->
     };
     match failure {
         None => Step::Submit,
-        Some((false, why)) => Step::Wait(difference.not_in_force(&why)),
+        Some((false, why)) => Step::Failed(difference.not_in_force(&why)),
         Some((true, why)) => {
             live.stop_awaiting_edits();
             Step::Invalid(difference.not_in_force(&why))

@@ -85,8 +85,10 @@ impl Reloader {
         while let Some(monitor) = monitor.filter(|_| outcome.refused.is_empty()) {
             let steps = submit_differences(live, monitor, asked).await;
             // The version that a step was decided from may have been replaced meanwhile.
-            let is_open =
-                |step: &Step| matches!(step, Step::Submit) || asked.reload && matches!(step, Step::Wait(_));
+            let is_open = |step: &Step| {
+                matches!(step, Step::Submit)
+                    || asked.reload && matches!(step, Step::Wait(_) | Step::Failed(_))
+            };
             if steps.iter().any(is_open) && Instant::now() < deadline {
                 sleep(MAJORITY_POLL).await;
                 continue;
@@ -97,8 +99,12 @@ impl Reloader {
                     Step::Submit => outcome
                         .waiting
                         .push("this member does not run the new version yet".to_owned()),
-                    Step::Wait(text) | Step::Note(text) => outcome.waiting.push(text),
+                    Step::Wait(text) | Step::Failed(text) | Step::Note(text) => outcome.waiting.push(text),
                     Step::Refuse(text) | Step::Invalid(text) => outcome.refused.push(text),
+                    Step::Held(why) => {
+                        outcome.refused.push(Step::advice(&why));
+                        outcome.held.push(why);
+                    }
                 }
             }
             break;

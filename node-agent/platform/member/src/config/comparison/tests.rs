@@ -208,15 +208,15 @@ fn stored_document_goes_to_the_commands_if_any_of_them_has_written_it() {
 
 #[test]
 fn applied_file_drops_no_rule_that_came_from_another_writer_by_omitting_it() {
-    let group = Group::of_files(&with(&[(NAMES, 1)]));
-    let group = group
-        .after(&command(Writer::Set, &with(&[(LIMIT, 1)]), true))
-        .unwrap();
-    let mut edit = command(Writer::Apply, &with(&[(LIMIT, 2)]), false);
-    let error = group.after(&edit).unwrap_err().to_string();
-    assert!(error.contains("service.names is missing"), "{error}");
-    edit.named.insert(NAMES.to_owned());
-    assert_eq!(group.after(&edit).unwrap().config, edit.config);
+    let of_files = Group::of_files(&with(&[(NAMES, 1)]));
+    let taken = of_files.after(&command(Writer::Set, &with(&[(LIMIT, 1)]), true));
+    for (group, take_over) in [(taken.unwrap(), false), (of_files, true)] {
+        let mut edit = command(Writer::Apply, &with(&[(LIMIT, 2)]), take_over);
+        let error = group.after(&edit).unwrap_err().to_string();
+        assert!(error.contains("service.names is missing"), "{error}");
+        edit.named.insert(NAMES.to_owned());
+        assert_eq!(group.after(&edit).unwrap().config, edit.config);
+    }
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn edit_that_loses_something_by_absence_is_held() {
         (keeping(30), keeping(6), false),
     ] {
         let steps = Group::of_files(&before).steps(&before, &own, ALONE);
-        assert_eq!(is_refused(&steps, "config confirm"), is_held, "{steps:?}");
+        assert_eq!(matches!(steps[..], [Step::Held(_)]), is_held, "{steps:?}");
         assert_eq!(steps == [Step::Submit], !is_held, "{steps:?}");
     }
 }
@@ -438,10 +438,9 @@ impl Site {
         let next = match before.after(edit) {
             Ok(next) => next,
             Err(error) => {
-                return assert!(
-                    !edit.take_over && error.to_string().contains("--take-over"),
-                    "seed {seed}"
-                );
+                let is_foreign = !edit.take_over && error.to_string().contains("--take-over");
+                let is_omitted = edit.writer == Writer::Apply && error.to_string().contains("set it to null");
+                return assert!(is_foreign || is_omitted, "seed {seed}: {error}");
             }
         };
         for document in Document::ALL {
@@ -462,6 +461,12 @@ impl Site {
                     "seed {seed}: an omitted option stays"
                 );
             }
+        }
+        for option in [NAMES, SOURCES, TOKENS] {
+            assert!(
+                next.config.has(option) || !before.config.has(option) || before.owners.is_commanded(option),
+                "seed {seed}: a command has removed the files' {option} by omitting it"
+            );
         }
         assert_eq!(
             issue_of(&next.config),
