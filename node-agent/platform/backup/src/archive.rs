@@ -40,8 +40,22 @@ pub struct ArchiveArgs {
     /// The group's archive: a directory, or `s3://BUCKET/PREFIX`. Each group needs one of its own.
     #[arg(long, value_name = "PLACE")]
     archive: Option<String>,
-    #[command(flatten)]
-    access: ArchiveAccess,
+    /// The URL of an S3-compatible server, such as `https://minio.example:9000`; by default Amazon S3.
+    #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL", hide_env_values = true)]
+    s3_endpoint: Option<String>,
+    /// The region of the bucket; by default `AWS_DEFAULT_REGION`, or us-east-1.
+    #[arg(long, value_name = "REGION", env = "AWS_REGION")]
+    s3_region: Option<String>,
+    /// A directory with the files `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`; by default the environment variables
+    /// of these names are used.
+    #[arg(long, value_name = "DIR")]
+    s3_credentials: Option<PathBuf>,
+    /// A file with the archive's encryption key: at least 32 characters, such as the output of `openssl rand -hex 32`.
+    ///
+    /// Further lines hold older keys, which are only used to decrypt. By default, a group on machines derives the key from its
+    /// secret. To read such a backup elsewhere, name the secret's file here.
+    #[arg(long, value_name = "FILE")]
+    archive_key: Option<PathBuf>,
 }
 
 /// The command-line options that select the backup to restore from an archive.
@@ -81,49 +95,21 @@ impl BackupSelection {
 
     /// The file of `--archive-key`.
     pub fn key_file(&self) -> Option<&std::path::Path> {
-        self.place.access.archive_key.as_deref()
+        self.place.archive_key.as_deref()
     }
-}
-
-/// The command-line options for access to an archive: S3 settings and the encryption key.
-#[derive(Debug, Clone, Default, clap::Args)]
-pub(super) struct ArchiveAccess {
-    /// The URL of an S3-compatible server, such as `https://minio.example:9000`; by default Amazon S3.
-    #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL", hide_env_values = true)]
-    s3_endpoint: Option<String>,
-    /// The region of the bucket; by default `AWS_DEFAULT_REGION`, or us-east-1.
-    #[arg(long, value_name = "REGION", env = "AWS_REGION")]
-    s3_region: Option<String>,
-    /// A directory with the files `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`; by default the environment variables
-    /// of these names are used.
-    #[arg(long, value_name = "DIR")]
-    s3_credentials: Option<PathBuf>,
-    /// A file with the archive's encryption key: at least 32 characters, such as the output of `openssl rand -hex 32`.
-    ///
-    /// Further lines hold older keys, which are only used to decrypt. By default, a group on machines derives the key from its
-    /// secret. To read such a backup elsewhere, name the secret's file here.
-    #[arg(long, value_name = "FILE")]
-    archive_key: Option<PathBuf>,
 }
 
 impl ArchiveArgs {
     /// The archive's configuration; `None` without `--archive`.
     pub fn config(&self) -> Option<ArchiveConfig> {
-        Some(self.access.config(self.archive.clone()?))
-    }
-}
-
-impl ArchiveAccess {
-    /// The configuration of the archive at `place`, a directory or an `s3://` URL.
-    pub(super) fn config(&self, place: String) -> ArchiveConfig {
-        ArchiveConfig {
-            place,
+        Some(ArchiveConfig {
+            place: self.archive.clone()?,
             endpoint: self.s3_endpoint.clone(),
             region: self.s3_region.clone(),
             credentials_dir: self.s3_credentials.clone(),
             key_file: self.archive_key.clone(),
             group_keys: GroupKeys::default(),
-        }
+        })
     }
 }
 

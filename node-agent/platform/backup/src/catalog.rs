@@ -157,6 +157,11 @@ async fn read_origin(archive: &Archive, name: &BackupName) -> anyhow::Result<Bac
 }
 
 impl Archive {
+    /// The backups that the archive has now.
+    pub(super) async fn history(&self) -> anyhow::Result<History> {
+        Ok(Catalog::read(self).await?.history())
+    }
+
     /// The end of the log in a backup. The catalog is not encrypted, so it must not have that hash.
     pub(super) async fn point_of(&self, name: &BackupName) -> anyhow::Result<LogPoint> {
         Ok(self.start_of(name).await?.1.unverified_point()?)

@@ -12,7 +12,17 @@ use super::chunks::Chunks;
 
 /// Writes a file atomically, and creates its parent directories. Only the owner may read it, because a backup holds
 /// secrets.
-pub(super) async fn write_file(file: &Path, mut chunks: Chunks<'_>) -> io::Result<()> {
+pub(super) async fn write_file(file: &Path, chunks: Chunks<'_>) -> io::Result<()> {
+    write_beside(file, chunks).await?.commit(file, Fsync::IfSupported)
+}
+
+/// Writes and fsyncs what may become `file`, for its only writer. Removes what a killed one has left.
+pub async fn stage(file: &Path, chunks: Chunks<'_>) -> io::Result<StagedFile> {
+    remove_partials_of(file);
+    write_beside(file, chunks).await
+}
+
+async fn write_beside(file: &Path, mut chunks: Chunks<'_>) -> io::Result<StagedFile> {
     let dir = parent(file);
     create_dirs(dir)?;
     // Use a random name, so that two concurrent writers of the same file do not share a temporary file.
@@ -25,7 +35,7 @@ pub(super) async fn write_file(file: &Path, mut chunks: Chunks<'_>) -> io::Resul
     // Tokio writes in the background. Only `flush` reports that the last write failed; `sync_all` does not.
     out.flush().await?;
     out.sync_all().await?;
-    staged.commit(file, Fsync::IfSupported)
+    Ok(staged)
 }
 
 /// Fails if an archive's `place` is a directory that does not exist, such as one on a file system that is not mounted.

@@ -9,16 +9,15 @@
 //! ends after the first step.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Context;
-use base::atomic::{Fsync, StagedFile};
+use base::atomic::Fsync;
 use futures::{StreamExt, TryStreamExt, stream};
 use operator_api::config::ArchiveConfig;
 use replication::same_lineage;
 
 use super::archive::{Archive, CONTENT, KeyId};
-use super::catalog::Catalog;
 use super::chunks::{checked, drain, stream_of};
 use super::contents::replayed_contents;
 use super::contents::{Content, ContentDigest, verify_digest, verify_file};
@@ -57,7 +56,7 @@ impl Selection {
 async fn run(selection: &Selection, file: &Path, purpose: Purpose) -> anyhow::Result<Option<String>> {
     let selection = &source_of(selection).await?;
     let archive = &Archive::open(&selection.from.archive).await?;
-    let history = &Catalog::read(archive).await?.history();
+    let history = &archive.history().await?;
     if let Some(own) = &selection.own_archive {
         expect_no_successor(history, own).await?;
     }
@@ -86,7 +85,10 @@ async fn run(selection: &Selection, file: &Path, purpose: Purpose) -> anyhow::Re
         }
     }
     let wanted = replayed_contents(&state.replay);
-    let beside = content_dir(file, purpose, &wanted)?;
+    let beside = (purpose != Purpose::Check && !wanted.is_empty()).then(|| file.with_file_name(CONTENT));
+    if let Some(dir) = &beside {
+        prepare(dir).with_context(|| format!("creating {}", dir.display()))?;
+    }
     let fetched = state.fetch_contents(archive, wanted, beside.as_deref()).await;
     fetched.with_context(|| {
         let name = &state.base;
@@ -98,20 +100,20 @@ async fn run(selection: &Selection, file: &Path, purpose: Purpose) -> anyhow::Re
     Ok(Some(state.describe(selection.target())))
 }
 
+async fn history_of(archive: &ArchiveConfig) -> anyhow::Result<History> {
+    Archive::open(archive).await?.history().await
+}
+
 /// A group's own archive wins over the source that the group once came from, which its manifest may still name.
 async fn source_of(selection: &Selection) -> anyhow::Result<Selection> {
     let (mut own, Some(place)) = (selection.clone(), &selection.own_place) else {
         return Ok(selection.clone());
     };
     own.from.archive.place.clone_from(place);
-    let history = async |of: &Selection| {
-        anyhow::Ok(
-            Catalog::read(&Archive::open(&of.from.archive).await?)
-                .await?
-                .history(),
-        )
-    };
-    let (backups, sources) = (history(&own).await?, history(selection).await?);
+    let (backups, sources) = (
+        history_of(&own.from.archive).await?,
+        history_of(&selection.from.archive).await?,
+    );
     let is_foreign =
         |group| !sources.entries().is_empty() && sources.entries().iter().all(|entry| !entry.is_of(group));
     let mut origins = backups.entries().iter().map(|entry| entry.origin.as_ref());
@@ -133,7 +135,7 @@ async fn source_of(selection: &Selection) -> anyhow::Result<Selection> {
 /// Fails if a group that descends from the `source` has continued in the archive `own`. That archive may be what the
 /// disaster has destroyed, so one that cannot be read stops nothing.
 async fn expect_no_successor(source: &History, own: &ArchiveConfig) -> anyhow::Result<()> {
-    let read = async { anyhow::Ok(Catalog::read(&Archive::open(own).await?).await?.history()) };
+    let read = history_of(own);
     let Ok(Ok(continued)) = tokio::time::timeout(OWN_ARCHIVE_TIMEOUT, read).await else {
         note(format_args!(
             "warning: {}, the archive of continuousBackup, cannot be read, and may have later data",
@@ -209,14 +211,11 @@ async fn earlier_state(recovery: Recovery<'_>, selection: &Selection) -> anyhow:
 }
 
 async fn write(state: &Replayed, file: &Path) -> std::io::Result<()> {
-    let staged = StagedFile::at(file.with_added_extension("fetched"));
-    disk::remove_partials_of(staged.path());
     let (chunks, _) = checked(
         stream_of(state.replay.to_backup()?),
         state.replay.header().group_id,
     );
-    disk::write_file(staged.path(), chunks).await?;
-    staged.commit(file, Fsync::IfSupported)
+    disk::stage(file, chunks).await?.commit(file, Fsync::IfSupported)
 }
 
 /// Removes what [`Selection::fetch`] wrote. A [`CONTENT`] folder that existed before the fetch is kept, because it may belong to a
@@ -228,19 +227,6 @@ pub fn discard(file: &Path) {
     if beside.join(OWN_FOLDER).exists() {
         std::fs::remove_dir_all(beside).ok();
     }
-}
-
-/// Creates the folder for file content beside `file`, if any is to be stored.
-fn content_dir(
-    file: &Path,
-    purpose: Purpose,
-    wanted: &BTreeMap<ContentDigest, Content>,
-) -> anyhow::Result<Option<PathBuf>> {
-    let beside = (purpose != Purpose::Check && !wanted.is_empty()).then(|| file.with_file_name(CONTENT));
-    if let Some(dir) = &beside {
-        prepare(dir).with_context(|| format!("creating {}", dir.display()))?;
-    }
-    Ok(beside)
 }
 
 impl Archive {

@@ -60,7 +60,7 @@ pub use continuous::changes::ChangesArgs;
 pub use continuous::timeline::RecoveryTarget;
 pub use create::CreateArgs;
 pub use decoder::{Decoder, Import, ImportedUsers, replay_of, service_of};
-pub use disk::expect_directory;
+pub use disk::{expect_directory, stage};
 pub use fetch::{Purpose, discard};
 pub use keyring::KEEP_THE_SECRET;
 use lock::Lock;
@@ -137,7 +137,7 @@ pub async fn save_to_archive(
 
 /// Prints the archive's backups to standard output, oldest first.
 pub async fn print_list(archive: &Archive, json: bool) -> anyhow::Result<()> {
-    let history = Catalog::read(archive).await?.history();
+    let history = archive.history().await?;
     let mut periods = Vec::new();
     for timeline in history.timelines() {
         let own = archive.periods(&history.starts(timeline)).await?;
@@ -152,7 +152,7 @@ pub async fn print_list(archive: &Archive, json: bool) -> anyhow::Result<()> {
 /// The last log index of `group` in the archive, in a full backup or in its newest timeline; 0 if it has none.
 pub async fn last_archived_index(config: &ArchiveConfig, group: Uuid) -> anyhow::Result<u64> {
     let archive = Archive::open_existing(config).await?;
-    let history = Catalog::read(&archive).await?.history();
+    let history = archive.history().await?;
     archive
         .end_of(&history, history.succession.timeline_of(group, None))
         .await
@@ -161,7 +161,7 @@ pub async fn last_archived_index(config: &ArchiveConfig, group: Uuid) -> anyhow:
 /// The full name of the only backup that matches `name`; `None` if there is none. Several are an error, because a repeated
 /// removal would take one after the other.
 pub async fn full_name(archive: &Archive, name: &str) -> anyhow::Result<Option<String>> {
-    let mut names = Catalog::read(archive).await?.history().names_matching(name);
+    let mut names = archive.history().await?.names_matching(name);
     anyhow::ensure!(
         names.len() <= 1,
         "{} backups match `{}`: give a full name from `quorate-agent backup ls`",

@@ -6,7 +6,6 @@ use anyhow::{Context, ensure};
 use operator_api::config::read_rules::ReadRules;
 
 use crate::archive::{Archive, BackupSelection};
-use crate::catalog::Catalog;
 use crate::continuous::access::label_of;
 use crate::continuous::recovery::Recovery;
 use crate::continuous::replay::Replayed;
@@ -61,7 +60,7 @@ impl Part {
         let archive = Archive::open_existing(&selection.from.archive).await?;
         let recovery = Recovery {
             archive: &archive,
-            history: &Catalog::read(&archive).await?.history(),
+            history: &archive.history().await?,
             scratch: &dir.join("backup"),
         };
         let state = recovery.state(&selection).await?;

@@ -13,7 +13,7 @@ pub(crate) enum Command {
     /// Run complete groups on this machine, until Ctrl-C.
     Local(crate::local::Args),
     /// Restore a backup or an etcd snapshot as a new group on this machine, or verify it.
-    Restore(crate::local::restore::command::Args),
+    Restore(crate::local::restore::RestoreArgs),
     /// Show the status of all members of a group: a local one, those with a member on this machine, or a remote one.
     ///
     /// Exit status: 1 when no member responds; 3, without --json, when a group is down; 4, with --check, when one is
@@ -42,7 +42,7 @@ impl Invocation for Command {
         match *self {
             Self::Run(args) => Job::with_code(member::run::run(args)),
             Self::Local(args) => Job::of(crate::local::run(args)),
-            Self::Restore(args) => Job::with_code(crate::local::restore::command::run(args)),
+            Self::Restore(args) => Job::with_code(crate::local::restore::run(args)),
             Self::Status(args) => Job::with_code(crate::status::run(args)),
             Self::Login(args) => Job::of(crate::login::run(args)),
             Self::Config(args) => Job::with_code(crate::config::run(args, member::service::check)),

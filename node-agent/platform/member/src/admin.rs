@@ -198,8 +198,6 @@ pub struct Admin {
     /// The file that receives an uploaded backup before the group is bootstrapped. `None` if the member accepts no
     /// upload.
     pub sent_backup: Option<PathBuf>,
-    /// The function that validates an uploaded backup. The bootstrap later reads the backup with the same function.
-    pub read_backup: replication::ReadBackup,
     /// What gossip knows.
     pub discovery: Discovery,
     /// `None` in tests that have no Raft node.

@@ -110,6 +110,8 @@ impl Args {
             restore_file: staged
                 .map(|_| staging::backup_file(&own.data_dir))
                 .or_else(|| own.file_to_restore()),
+            may_start_empty: staged.is_none()
+                && backup::Selection::of_member(own)?.is_some_and(|selection| selection.may_be_empty()),
             inherits_sockets: sockets.len() > 0,
             keeps_open: crate::config::closing::keeps_open(own, part)
                 .context("marking the data directory")?,
@@ -379,7 +381,6 @@ fn admin_of(
         handlers: started.handlers.clone(),
         archived,
         sent_backup: own.file_to_restore().filter(|_| own.accepts_backup),
-        read_backup: backup::read,
         discovery: background.discovery(),
         config: Some(started.config.clone()),
         monitor: background.monitor(),

@@ -10,8 +10,6 @@ use std::{fs, io};
 use anyhow::{Context as _, ensure};
 use base::StateFile;
 use base::atomic::Fsync;
-use futures::future::BoxFuture;
-use replication::{BackupSource, Fetched};
 use serde::{Deserialize, Serialize};
 
 use crate::data_dir::DataDir;
@@ -59,18 +57,10 @@ impl Staged {
     }
 }
 
-/// Hands the backup in this data directory to the node.
-pub(crate) struct Source(pub(crate) PathBuf);
-
-impl BackupSource for Source {
-    fn fetch(&self) -> BoxFuture<'_, Result<Fetched, String>> {
-        Box::pin(async { Ok(Fetched::Backup) })
-    }
-
-    #[expect(clippy::disallowed_methods, reason = "it is a copy, and the group exists")]
-    fn discard(&self) {
-        fs::remove_dir_all(self.0.join(FOLDER)).ok();
-    }
+/// Removes the backup from a data directory whose group exists.
+#[expect(clippy::disallowed_methods, reason = "it is a copy")]
+pub(crate) fn discard(data_dir: &Path) {
+    fs::remove_dir_all(data_dir.join(FOLDER)).ok();
 }
 
 /// A data directory that the command fills.

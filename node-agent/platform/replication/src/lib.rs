@@ -64,8 +64,8 @@ pub use node::replica::Replica;
 pub use node::volatile::VolatileTable;
 pub use raft::leadership::Lease;
 pub use storage::backup::{
-    Backup, BackupCheck, BackupError, BackupHeader, BackupHook, BackupSource, Fetched, NoteRestore,
-    ReadBackup, RestoreFrom, TakenBackup,
+    Backup, BackupCheck, BackupError, BackupHeader, BackupHook, NoteRestore, ReadBackup, RestoreFrom,
+    TakenBackup,
 };
 pub use storage::data_dir::has_trace_of_group;
 pub use storage::envelope::{STATE_BYTES_MAX, StateBytes};

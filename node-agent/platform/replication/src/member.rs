@@ -54,7 +54,7 @@ use crate::raft::leadership::Lease;
 use crate::raft::running::Running;
 use crate::raft::state_machine::Machine;
 use crate::raft::volatile;
-use crate::storage::backup::{BackupHook, BackupSource};
+use crate::storage::backup::{BackupHook, DiscardBackup};
 use crate::storage::compaction::CompactionStep;
 use crate::storage::data_dir::DataDir;
 use crate::storage::progress::Progress;
@@ -148,7 +148,7 @@ pub(crate) struct Hooks {
     pub(crate) observer: ObserverSlot,
     request_handler: OnceLock<RequestHandler>,
     backup_hook: OnceLock<Arc<dyn BackupHook>>,
-    pub(crate) backup_source: OnceLock<Arc<dyn BackupSource>>,
+    pub(crate) discard_backup: OnceLock<DiscardBackup>,
     /// The first log index that continuous backup still needs; 0 if it is off.
     pub(crate) first_unarchived: AtomicU64,
     pub(crate) restore_config: OnceLock<RestoreConfig>,

@@ -52,7 +52,7 @@ use crate::node::replica::Replica;
 use crate::platform::RaftRuntime;
 use crate::raft::leadership::Lease;
 use crate::raft::state_machine::{Applied, Machine};
-use crate::storage::backup::{BackupSource, TakenBackup};
+use crate::storage::backup::TakenBackup;
 use crate::storage::data_dir::StoredIdentity;
 use crate::storage::types::MemberNode;
 use crate::transport::address_book::AddressSource;
@@ -167,10 +167,9 @@ impl Node {
         }
     }
 
-    /// Sets how to fetch the backup that the options name for a restore. Call it before the group is bootstrapped. Only
-    /// the first call has an effect.
-    pub fn fetch_backup_with(&self, source: Arc<dyn BackupSource>) {
-        self.member.hooks.backup_source.get_or_init(|| source);
+    /// Sets how to remove the backup that the options name, once the group exists. Only the first call has an effect.
+    pub fn discard_backup_with(&self, discard: impl Fn() + Send + Sync + 'static) {
+        self.member.hooks.discard_backup.get_or_init(|| Box::new(discard));
     }
 
     /// Sets who records a restore. Call it before the group is bootstrapped. Only the first call has an effect.

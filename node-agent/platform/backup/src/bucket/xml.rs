@@ -44,32 +44,24 @@ pub(super) fn part_list(tags: &[String]) -> String {
     )
 }
 
-/// The text of the first element of this name, with XML's predefined entities resolved.
+/// The text of the first element of this name, wherever it is.
 pub(super) fn text(document: &str, name: &str) -> Option<String> {
     let (_, rest) = document.split_once(&format!("<{name}>"))?;
-    let entities = [
-        ("&lt;", "<"),
-        ("&gt;", ">"),
-        ("&quot;", "\""),
-        ("&apos;", "'"),
-        ("&amp;", "&"),
-    ];
-    let raw = rest.split_once("</")?.0.trim().to_owned();
+    let raw = rest.split_once("</")?.0.trim();
     Some(
-        entities
-            .iter()
-            .fold(raw, |text, (entity, character)| text.replace(entity, character)),
+        quick_xml::escape::unescape(raw)
+            .unwrap_or(raw.into())
+            .into_owned(),
     )
 }
 
 /// Like [`text`], but for error messages: on one line, and truncated to [`SHOWN_CHARS_MAX`]. Empty if the element is
 /// missing.
 pub(super) fn shown(document: &str, name: &str) -> String {
-    let text = text(document, name).unwrap_or_default();
-    text.replace(char::is_control, " ")
-        .chars()
-        .take(SHOWN_CHARS_MAX)
-        .collect()
+    let text = text(document, name)
+        .unwrap_or_default()
+        .replace(char::is_control, " ");
+    text.chars().take(SHOWN_CHARS_MAX).collect()
 }
 
 const SHOWN_CHARS_MAX: usize = 300;

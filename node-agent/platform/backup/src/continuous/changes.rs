@@ -16,7 +16,6 @@ use super::recovery::Recovery;
 use super::replay::{End, Replayed};
 use super::timeline::{RecoveryTarget, Start, unix_ms};
 use crate::archive::{Archive, ArchiveArgs};
-use crate::catalog::Catalog;
 use crate::note;
 use crate::part::NameFilter;
 
@@ -60,7 +59,7 @@ impl ChangesArgs {
         let mut config = self.archive.config().context("name an --archive")?;
         config.group_keys = keys;
         let archive = &Archive::open_existing(&config).await?;
-        let (history, scratch) = (&Catalog::read(archive).await?.history(), &dir.join("backup"));
+        let (history, scratch) = (&archive.history().await?, &dir.join("backup"));
         let (recovery, mut is_whole) = (
             Recovery {
                 archive,

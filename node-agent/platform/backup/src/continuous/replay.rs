@@ -5,7 +5,6 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
-use base::atomic::StagedFile;
 use futures::StreamExt;
 use replication::{ArchivedEntry, Backup, Replay};
 use tokio::io::AsyncReadExt;
@@ -60,11 +59,9 @@ impl Replayed {
     /// Downloads and decodes a backup. It passes through a temporary file beside `scratch`.
     pub(crate) async fn open(archive: &Archive, start: &Start, scratch: &Path) -> anyhow::Result<Self> {
         let name = &start.name;
-        let staged = StagedFile::at(scratch.with_added_extension("base"));
         let opened = async {
             let (key, chunks) = archive.backup(name).await?;
-            disk::remove_partials_of(staged.path());
-            disk::write_file(staged.path(), chunks).await?;
+            let staged = disk::stage(&scratch.with_added_extension("base"), chunks).await?;
             anyhow::Ok((key, replay_of(&Backup::read(staged.path())?)?))
         };
         let (key, replay) = opened

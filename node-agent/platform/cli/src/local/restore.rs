@@ -1,15 +1,15 @@
 //! `quorate-agent restore`: puts a backup into a data directory, verifies it, restores it on trial, or starts a local group
 //! from it.
 
-pub mod command;
 mod into;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use backup::{BackupSelection, Exceptions, Purpose, Selection};
+use keys::secret::Secret;
 use operator_api::config::GroupKeys;
 use replication::Backup;
 
@@ -19,6 +19,8 @@ use crate::output;
 
 /// The arguments of `quorate-agent restore`.
 #[derive(Debug, clap::Args)]
+// The options of `local` include --restore, which this command refuses.
+#[command(mut_arg("restore", |restore| restore.hide(true)))]
 pub struct RestoreArgs {
     /// A file from `quorate-agent backup`, or an etcd snapshot from `etcdctl snapshot save`.
     #[arg(
@@ -46,26 +48,27 @@ pub struct RestoreArgs {
     drop_users: bool,
     #[command(flatten, next_help_heading = "Restore a local group")]
     local: crate::local::Args,
+    /// The secret of the backup's group, which decrypts the backup. With --into, --check or --trial, it also prints the group's options.
+    #[arg(long, value_name = "FILE", help_heading = VERIFY_HEADING)]
+    secret_file: Option<PathBuf>,
 }
 
 const VERIFY_HEADING: &str = "Verify instead of restoring";
 
-/// A further test of a backup, for `--check` and `--trial`.
-pub type Verify<'a> = &'a (dyn Fn(&Backup) -> anyhow::Result<()> + Sync);
+const UNVERIFIED: &str = "quorate-agent: the group's configuration in this backup was not verified. A restore on machines needs the \
+                          secret of the backup's time, or the newest one after a replay: verify it with --secret-file";
 
-/// Runs the command, with a further `key` for an encrypted backup. Without `--into`, `--check` or `--trial`, the restored group
-/// runs until Ctrl-C.
-async fn run_with(args: RestoreArgs, key: Option<String>, verify: Verify<'_>) -> anyhow::Result<ExitCode> {
-    let mut keys = crate::backup::reading_keys(None).await;
-    keys.0.extend(key);
+/// Runs the command. Without `--into`, `--check` or `--trial`, the restored group runs until Ctrl-C.
+pub async fn run(args: RestoreArgs) -> anyhow::Result<ExitCode> {
+    let secret = args.secret_file.as_deref().map(Secret::read).transpose()?;
+    let (secret, mut keys) = (secret.as_ref(), crate::backup::reading_keys(None).await);
+    keys.0.extend(secret.map(Secret::backup_key));
     if let Some(data_dir) = &args.into.data_dir {
-        return into::run(&args, data_dir, keys, verify).await;
+        return into::run(&args, data_dir, keys, secret).await;
     }
     if let Some(file) = args.plain_file().map(PathBuf::from) {
-        let backup = load_plain(&file).await?;
-        return restore_from(args, backup, file, verify)
-            .await
-            .map(|()| ExitCode::SUCCESS);
+        restore_from(args, load_plain(&file).await?, file, secret).await?;
+        return Ok(ExitCode::SUCCESS);
     }
     // Download below --dir: a TFTP group's files may be large, and that disk must have room for them anyway.
     // The folder is removed afterwards, so its name must be a new one.
@@ -74,7 +77,7 @@ async fn run_with(args: RestoreArgs, key: Option<String>, verify: Verify<'_>) ->
     let file = directory.path().join("backup");
     let outcome = async {
         args.obtain(args.selection(&keys), &keys, &file).await?;
-        restore_from(args, backup::load(&file)?, file, verify).await
+        restore_from(args, backup::load(&file)?, file, secret).await
     };
     let outcome = outcome.await;
     directory.remove().and(outcome).map(|()| ExitCode::SUCCESS)
@@ -149,18 +152,31 @@ impl RestoreArgs {
     }
 }
 
+/// Prints the group's options in a backup, which proves that the `secret` decrypts them.
+fn verify_config(backup: &Backup, secret: Option<&Secret>) -> anyhow::Result<()> {
+    let newest = backup.state.config().newest();
+    let said = match (newest.filter(|newest| keys::has_config(&newest.bytes)), secret) {
+        (None, _) => None,
+        (Some(_), None) => Some(UNVERIFIED.to_owned()),
+        (Some(newest), Some(secret)) => member::config::options_in_backup(secret, &newest.bytes)
+            .map_err(|why| anyhow!("the backup holds the group's configuration, but {why}"))?
+            .map(|options| format!("the group's options in this backup:\n{options:#}")),
+    };
+    Ok(said.map_or(Ok(()), |said| writeln!(output::stderr(), "{said}"))?)
+}
+
 async fn restore_from(
     mut args: RestoreArgs,
     backup: Backup,
     file: PathBuf,
-    verify: Verify<'_>,
+    secret: Option<&Secret>,
 ) -> anyhow::Result<()> {
     let service = backup::service_of(&backup.header)?;
     let built = member::service::agent().service(service)?;
     let summary = args.check.then(|| built.verify(&backup)).transpose();
     let summary = summary.context("decoding the backup's state")?.flatten();
     if args.check || args.trial {
-        verify(&backup)?;
+        verify_config(&backup, secret)?;
     }
     writeln!(output::stdout(), "{}", backup::describe(&backup.header))?;
     if let Some(summary) = summary {

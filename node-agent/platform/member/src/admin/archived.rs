@@ -5,9 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use backup::{Purpose, RecoveryTarget, Selection, discard};
-use futures::future::BoxFuture;
-use replication::{BackupSource, Fetched};
+use backup::{Purpose, Selection};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -20,7 +18,7 @@ pub struct Archived {
     /// Where the downloaded backup is kept until the group exists.
     file: PathBuf,
     download: Mutex<Download>,
-    /// Names what was downloaded.
+    /// Names what this process has downloaded. A file from an earlier start may be of another moment or archive.
     fetched: tokio::sync::watch::Sender<Option<String>>,
 }
 
@@ -28,8 +26,6 @@ pub struct Archived {
 struct Download {
     /// The one task that fetches the backup. It outlives the request that started it.
     task: JoinSet<anyhow::Result<Option<String>>>,
-    /// This process has written the file. One from an earlier start may be of another moment or archive.
-    is_complete: bool,
     /// The backup is optional, and the archive has none.
     found_nothing: bool,
     /// When and why the last attempt failed.
@@ -47,30 +43,20 @@ impl Archived {
         }
     }
 
-    /// Selects the moment up to which the archived log is replayed.
-    #[must_use]
-    pub fn up_to(mut self, to: Option<RecoveryTarget>) -> Self {
-        self.selection.to = to;
-        self
-    }
-
     /// The backup and the moment that were downloaded, in words.
     pub fn describe(&self) -> Option<String> {
         self.fetched.borrow().clone()
     }
 
-    /// Succeeds once the download is complete. After an error, the caller retries.
-    async fn fetched(&self) -> Result<Fetched, ErrorResponse> {
+    /// Succeeds once the download is complete, or an optional backup has turned out to be absent. After an error, the caller retries.
+    async fn fetched(&self) -> Result<(), ErrorResponse> {
         let failed = |why: &str| {
             let words = format!("cannot fetch the backup to restore the group from: {why}");
             ErrorResponse::new(StatusCode::CONFLICT, words)
         };
         let mut download = self.download.lock().await;
-        if download.is_complete && self.file.exists() {
-            return Ok(Fetched::Backup);
-        }
-        if download.found_nothing {
-            return Ok(Fetched::Nothing);
+        if download.found_nothing || self.describe().is_some() && self.file.exists() {
+            return Ok(());
         }
         if let Some((at, why)) = &download.failure
             && at.elapsed() < RETRY_AFTER
@@ -102,15 +88,14 @@ impl Archived {
                     name,
                     "downloaded the backup from which the group will be restored"
                 );
-                download.is_complete = true;
                 self.fetched.send_replace(Some(name));
-                Ok(Fetched::Backup)
+                Ok(())
             }
             Ok(None) => {
                 let archive = &self.selection.from.archive.place;
                 tracing::warn!(archive, "the archive has no backup: the group bootstraps empty");
                 download.found_nothing = true;
-                Ok(Fetched::Nothing)
+                Ok(())
             }
             Err(error) => {
                 let why = format!("{error:#}");
@@ -123,22 +108,12 @@ impl Archived {
     }
 }
 
-impl BackupSource for Archived {
-    fn fetch(&self) -> BoxFuture<'_, Result<Fetched, String>> {
-        Box::pin(async { self.fetched().await.map_err(|refusal| refusal.to_string()) })
-    }
-
-    fn discard(&self) {
-        discard(&self.file);
-    }
-}
-
 impl Admin {
     /// Waits briefly for the download of the archived backup, if one is configured. While the download is still
     /// running, returns an error response that clients retry.
     pub(super) async fn fetch_archived_backup(&self) -> Result<(), ErrorResponse> {
         match &self.archived {
-            Some(archived) if self.control.status().node_id.is_none() => archived.fetched().await.map(drop),
+            Some(archived) if self.control.status().node_id.is_none() => archived.fetched().await,
             _ => Ok(()),
         }
     }
@@ -176,7 +151,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let archived = archived(dir.path(), false);
         for _ in 0..2 {
-            let why = archived.fetch().await.unwrap_err();
+            let why = archived.fetched().await.unwrap_err().to_string();
             assert!(why.contains("has no backup"), "{why}");
         }
     }
@@ -186,7 +161,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("backup"), "another moment").unwrap();
         for optional in [false, true] {
-            let why = archived(dir.path(), optional).fetch().await.unwrap_err();
+            let why = archived(dir.path(), optional)
+                .fetched()
+                .await
+                .unwrap_err()
+                .to_string();
             assert!(why.contains("has no backup"), "{why}");
         }
     }
@@ -196,12 +175,13 @@ mod tests {
     async fn optional_backup_may_be_absent_but_not_unreadable() {
         let dir = tempfile::tempdir().unwrap();
         let place = dir.path().join("archive");
-        assert_eq!(archived(dir.path(), true).fetch().await, Ok(Fetched::Nothing));
+        archived(dir.path(), true).fetched().await.unwrap();
+        assert!(!dir.path().join("backup").exists());
         std::fs::write(&place, "no directory").unwrap();
-        archived(dir.path(), true).fetch().await.unwrap_err();
+        archived(dir.path(), true).fetched().await.unwrap_err();
         std::fs::remove_file(&place).unwrap();
         std::fs::create_dir(&place).unwrap();
         std::fs::write(place.join("20261221T093615.000Z.backup"), "damaged").unwrap();
-        archived(dir.path(), true).fetch().await.unwrap_err();
+        archived(dir.path(), true).fetched().await.unwrap_err();
     }
 }

@@ -1,18 +1,18 @@
 //! `/v1/backup`: streams a backup of this member's state as one file. Also accepts such a file, from which this member
 //! restores a new group.
 
-use std::io;
-use std::path::Path;
+use std::io::{self, ErrorKind};
 
 use admin_client::endpoints;
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use base::atomic::{FileMode, Fsync, StagedFile};
+use base::atomic::Fsync;
+use base::blocking;
 use futures::StreamExt;
-use replication::STATE_BYTES_MAX;
+use futures::stream::BoxStream;
+use replication::{BackupError, STATE_BYTES_MAX};
 use serde::Deserialize;
-use tokio::io::AsyncWriteExt;
 
 use super::body::{ByteStream, drain, timed};
 use operator_api::admin::RecordBackup;
@@ -142,32 +142,25 @@ impl Admin {
                 "this member is in a group already: a backup can only be restored into a new group",
             );
         }
-        let staged = stage(file, body).await?;
-        self.check_and_commit(staged, file).await
-    }
-
-    async fn check_and_commit(&self, staged: StagedFile, file: &Path) -> Outcome<()> {
-        let (file, service) = (file.to_owned(), self.service.name());
-        let read = self.read_backup;
-        let checked = tokio::task::spawn_blocking(move || {
-            let invalid = |error: replication::BackupError| {
-                ErrorResponse::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
-            };
-            // Pass 0 as the current time, because this read only validates the file. The bootstrap reads it again with
-            // the real time.
-            read(staged.path(), 0)
-                .and_then(|backup| backup.header.check_service(service))
-                .map_err(invalid)?;
-            staged
-                .commit(&file, Fsync::IfSupported)
-                .map_err(|error| unwritten(&file, &error))
+        let failed = |error: io::Error| match error.kind() {
+            ErrorKind::UnexpectedEof => ErrorResponse::new(StatusCode::BAD_REQUEST, error.to_string()),
+            ErrorKind::InvalidInput => ErrorResponse::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()),
+            _ => ErrorResponse::new(
+                StatusCode::INSUFFICIENT_STORAGE,
+                format!("{} cannot be written: {error}", file.display()),
+            ),
+        };
+        let staged = backup::stage(file, limited(body)).await.map_err(failed)?;
+        let (to, service) = (file.clone(), self.service.name());
+        let committed = blocking(move || {
+            // The time is 0, because this read only validates the file. The bootstrap reads it again.
+            let checked =
+                backup::read(staged.path(), 0).and_then(|backup| backup.header.check_service(service));
+            checked.map(|()| staged.commit(&to, Fsync::IfSupported))
         });
-        checked.await.unwrap_or_else(|error| {
-            Err(ErrorResponse::new(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                error.to_string(),
-            ))
-        })
+        let invalid =
+            |error: BackupError| ErrorResponse::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string());
+        committed.await.map_err(failed)?.map_err(invalid)?.map_err(failed)
     }
 
     /// Refuses to bootstrap a group that must be restored from a backup, until one has been uploaded.
@@ -194,48 +187,27 @@ impl Admin {
     }
 }
 
-/// Writes the request's body to a temporary file beside `file`, and fsyncs it.
-async fn stage(file: &Path, body: &mut ByteStream) -> Outcome<StagedFile> {
-    let temporary = file.with_added_extension("partial");
-    let failed = |error: io::Error| unwritten(&temporary, &error);
-    // A backup contains secrets.
-    let (staged, out) = StagedFile::create(temporary.clone(), FileMode::OwnerOnly).map_err(failed)?;
-    let mut out = tokio::fs::File::from_std(out);
+/// Ends the body with `InvalidInput` if it is too large for a backup, and with `UnexpectedEof` if it breaks off.
+fn limited(body: &mut ByteStream) -> BoxStream<'_, io::Result<Bytes>> {
     let mut bytes = 0;
-    while let Some(chunk) = body.next().await {
-        let chunk = chunk.map_err(|error| {
-            ErrorResponse::new(
-                StatusCode::BAD_REQUEST,
-                format!("the request body was truncated: {error}"),
-            )
-        })?;
+    let counted = body.map(move |chunk| {
+        let truncated = |error| format!("the request body was truncated: {error}");
+        let chunk = chunk.map_err(|error| io::Error::new(ErrorKind::UnexpectedEof, truncated(error)))?;
         bytes += chunk.len() as u64;
-        if bytes > STATE_BYTES_MAX {
-            return Err(ErrorResponse::new(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                format!("an uploaded backup must have at most {STATE_BYTES_MAX} bytes"),
-            ));
-        }
-        out.write_all(&chunk).await.map_err(failed)?;
-    }
-    // Only `flush` reports that the last write failed.
-    out.flush().await.map_err(failed)?;
-    out.sync_all().await.map_err(failed)?;
-    Ok(staged)
-}
-
-fn unwritten(file: &Path, error: &io::Error) -> ErrorResponse {
-    ErrorResponse::new(
-        StatusCode::INSUFFICIENT_STORAGE,
-        format!("{} cannot be written: {error}", file.display()),
-    )
+        let too_large = || format!("an uploaded backup must have at most {STATE_BYTES_MAX} bytes");
+        (bytes <= STATE_BYTES_MAX)
+            .then_some(chunk)
+            .ok_or_else(|| io::Error::new(ErrorKind::InvalidInput, too_large()))
+    });
+    counted.boxed()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use axum::Router;
     use axum::http::Request;
-    use bytes::Bytes;
     use operator_api::ServiceKind;
     use replication::BackupHeader;
     use replication::TakenBackup;

@@ -211,7 +211,6 @@ impl Setup {
             page_parts: None,
             handlers: Handlers::default(),
             archived: None,
-            read_backup: ::backup::read,
             sent_backup: None,
             metrics: Arc::new(Metrics::new(ServiceKind::Tftp, "tftp-0", "unknown").unwrap()),
             tokens: Box::new(move || Vec::from_iter(self.token.clone())),

@@ -54,6 +54,8 @@ pub struct Setup {
     pub restores_config: bool,
     /// The backup that this member restores if it bootstraps its group.
     pub restore_file: Option<std::path::PathBuf>,
+    /// Whether that file is downloaded from an archive that may be empty.
+    pub may_start_empty: bool,
     /// Whether sockets of the parent process override the `listen` options.
     pub inherits_sockets: bool,
     /// Whether a store without a stated access is open while its group has no configuration.

@@ -40,11 +40,9 @@ pub struct Options {
     ///
     /// The group is bootstrapped when all of them run. Further machines join with the same command line.
     #[arg(long, value_name = "HOST[:PORT],...", value_delimiter = ',')]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     seeds: Vec<String>,
     /// The role of this machine in the group. Default: member.
     #[arg(long, value_name = "ROLE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     role: Option<Role>,
     /// Edge caches of files at the same site, the same list on each. They share downloads, so each file crosses the WAN
     /// link once.
@@ -54,7 +52,6 @@ pub struct Options {
         value_delimiter = ',',
         help_heading = "Edge cache"
     )]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     near: Vec<String>,
     /// Prefixes of the files or keys that an edge cache holds, the most important first. Default: all.
     #[arg(
@@ -63,21 +60,17 @@ pub struct Options {
         value_delimiter = ',',
         help_heading = "Edge cache"
     )]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     prefixes: Vec<String>,
     /// Maximum total size of an edge cache's files or keys, such as 20Gi. Default: no limit.
     #[arg(long, value_name = "BYTES", help_heading = "Edge cache")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     budget: Option<Bytes>,
     /// Maximum download rate of an edge cache in bytes per second, such as 256Ki. Default: no limit.
     #[arg(long, value_name = "BYTES", help_heading = "Edge cache")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     rate: Option<Bytes>,
     /// A file with the group's secret, the same on each machine: at least 32 characters.
     ///
     /// The secret gives full read and write access. Generate one with `openssl rand -hex 32`.
     #[arg(long, value_name = "FILE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     secret_file: Option<PathBuf>,
     /// Whether a store's clients need TLS and a credential. Default: closed.
     #[arg(long, value_parser = ["closed", "open"])]
@@ -89,54 +82,43 @@ pub struct Options {
     /// CAP_NET_RAW.
     #[arg(long = "address", value_name = "ADDRESS/PREFIX,...", value_delimiter = ',')]
     #[arg(help_heading = "Virtual IPs")]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<String>,
     /// The interface for the virtual IPs. Default: the one that has another address in their subnet.
     #[arg(long, value_name = "NAME", help_heading = "Virtual IPs")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     interface: Option<String>,
     /// Gives each IPv4 virtual IP a virtual MAC address, which moves with it.
     ///
     /// GRUB needs this to survive a failover. Many wireless networks and hypervisors block such MAC addresses.
     #[arg(long, help_heading = "Virtual IPs")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     virtual_mac: bool,
     /// This machine's priority as the leader, from 1 to 255. Default: 100.
     ///
     /// Among the members that can serve clients, the one with the highest priority leads.
     #[arg(long, value_name = "NUMBER", help_heading = "Leadership and membership")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     priority: Option<u8>,
     /// A shell command that runs every second. While it fails, this member leads only if no other can.
     #[arg(long, value_name = "COMMAND", help_heading = "Leadership and membership")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     check_command: Option<String>,
     /// A shell command that runs after this machine has gained the virtual IPs.
     #[arg(long, value_name = "COMMAND", help_heading = "Virtual IPs")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     on_address_gained: Option<String>,
     /// A shell command that runs after this machine has lost the virtual IPs.
     #[arg(long, value_name = "COMMAND", help_heading = "Virtual IPs")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     on_address_lost: Option<String>,
     /// Removes a member automatically after it has been unreachable for this many seconds, at least 10. Default: never.
     ///
     /// The group keeps at least three voters.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(REMOVE_AFTER_SECONDS_MIN..))]
     #[arg(help_heading = "Leadership and membership")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     remove_after_seconds: Option<u32>,
     /// The address at which the other members reach this machine. Default: the seed that resolves to this machine.
     #[arg(long, value_name = "HOST[:PORT]")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     advertise: Option<String>,
     /// The member's name, unique in the group. Default: its address.
     #[arg(long, value_name = "NAME")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
     /// The member's data directory. Default: /var/lib/quorate/SERVICE.
     #[arg(long, value_name = "DIR")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<PathBuf>,
 }
 
@@ -169,9 +151,11 @@ pub fn read(
     file: Option<&Path>,
     options: &Options,
 ) -> anyhow::Result<(MemberConfig, Option<Machine>)> {
-    let Value::Object(chosen) = serde_json::to_value(options)? else {
+    let Value::Object(mut chosen) = serde_json::to_value(options)? else {
         bail!("internal error: the command-line options are not a JSON object");
     };
+    // A flag that is not given must leave the file's value alone.
+    chosen.retain(|_, value| ![Value::Null, false.into(), json!([])].contains(value));
     let mut fields = match file {
         Some(file) => {
             let fields = crate::config::file::fields(file)?;

@@ -67,14 +67,13 @@ impl Args {
             },
         };
         let origin = Origin::open(&config.data_dir, request);
-        let archived = selection
-            .zip(config.file_to_restore())
-            .map(|(selection, file)| Arc::new(Archived::new(selection, file)));
-        if let Some(archived) = &archived {
-            node.fetch_backup_with(archived.clone());
-        } else if staged.is_some() {
-            node.fetch_backup_with(Arc::new(staging::Source(config.data_dir.clone())));
+        let (data_dir, download) = (config.data_dir.clone(), selection.zip(config.file_to_restore()));
+        match download.as_ref().map(|(_, file)| file.clone()) {
+            Some(file) => node.discard_backup_with(move || backup::discard(&file)),
+            None if staged.is_some() => node.discard_backup_with(move || staging::discard(&data_dir)),
+            None => {}
         }
+        let archived = download.map(|(selection, file)| Arc::new(Archived::new(selection, file)));
         let (fetched, record, staged) = (
             archived.clone(),
             origin.clone(),

@@ -248,6 +248,7 @@ fn node_options(setup: &Setup, timing: Timing) -> NodeOptions {
         }),
         restore: setup.restore_file.clone().map(|file| replication::RestoreFrom {
             file,
+            is_optional: setup.may_start_empty,
             service: config.service.kind().name().to_owned(),
             read: backup::read,
         }),

@@ -20,7 +20,7 @@ use crate::member::Member;
 use crate::membership::join::become_member;
 use crate::raft::running::Running;
 use crate::raft::state_machine::Machine;
-use crate::storage::backup::{Backup, BackupHook, Fetched, RestoreFrom};
+use crate::storage::backup::{Backup, BackupHook, RestoreFrom};
 use crate::storage::data_dir::StoredIdentity;
 use crate::storage::snapshot::StateView;
 use crate::storage::types::MemberNode;
@@ -84,8 +84,8 @@ async fn begin(
         is_bootstrapping: true,
     };
     become_member(member, stored, snapshot).await?;
-    if let Some(source) = member.hooks.backup_source.get() {
-        source.discard();
+    if let Some(discard) = member.hooks.discard_backup.get() {
+        discard();
     }
     Ok(identity)
 }
@@ -106,7 +106,10 @@ impl Restored {
         group_id: Uuid,
         voters: usize,
     ) -> Result<Option<Self>, MembershipError> {
-        let Some(from) = fetch_backup(member).await? else {
+        // Any other error than a missing file must stop the bootstrap, which reading it does.
+        let is_absent = |from: &RestoreFrom| from.is_optional && matches!(from.file.try_exists(), Ok(false));
+        let from = member.options.restore.as_ref();
+        let Some(from) = from.filter(|from| member.running().is_none() && !is_absent(from)) else {
             return Ok(None);
         };
         let now = member.platform.unix_ms();
@@ -167,20 +170,6 @@ async fn restored_config(member: &Member, config: ConfigHistory) -> Result<Confi
         .map_err(MembershipError::Invalid)
 }
 
-/// Fetches the backup to restore. Returns `None` if the group starts empty or exists already.
-async fn fetch_backup(member: &Member) -> Result<Option<&RestoreFrom>, MembershipError> {
-    let fetched = match member.hooks.backup_source.get() {
-        _ if member.running().is_some() => Fetched::Nothing,
-        Some(source) => source.fetch().await.map_err(MembershipError::Invalid)?,
-        None => Fetched::Backup,
-    };
-    Ok(member
-        .options
-        .restore
-        .as_ref()
-        .filter(|_| fetched == Fetched::Backup))
-}
-
 /// Reads a backup and adapts its state to a group that is restored at `now_ms`: counters continue above the old
 /// group's, and the new group's members can read it.
 async fn read(
@@ -191,11 +180,11 @@ async fn read(
 ) -> Result<(Backup, Frozen), MembershipError> {
     let checked = move || {
         let unusable = |why: &dyn Display| format!("the backup cannot be used: {why}");
-        let Backup { header, state } = (from.read)(&from.file, now_ms).map_err(|error| error.to_string())?;
-        header
+        let backup = (from.read)(&from.file, now_ms).map_err(|error| error.to_string())?;
+        backup
+            .header
             .check_service(&from.service)
             .map_err(|error| error.to_string())?;
-        let backup = Backup { header, state };
         let state = machine.renumber(&backup.state, backup.header.next_index(now_ms));
         let state = state.map_err(|error| unusable(&error))?;
         let Some(backup_hook) = backup_hook else {

@@ -21,7 +21,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -302,6 +301,8 @@ impl BackupCheck {
 pub struct RestoreFrom {
     /// Path of the file to pass to `read`.
     pub file: PathBuf,
+    /// Whether the group starts empty if the file does not exist.
+    pub is_optional: bool,
     /// Name of the service that the backup must belong to.
     pub service: String,
     /// Reads the file.
@@ -316,27 +317,8 @@ pub type ReadBackup = fn(&Path, u64) -> Result<Backup, BackupError>;
 /// restore.
 pub type NoteRestore = Arc<dyn Fn(Uuid, &BackupHeader) -> io::Result<()> + Send + Sync>;
 
-/// Fetches the file of [`RestoreFrom`], for the one member that bootstraps the group.
-pub trait BackupSource: Send + Sync {
-    /// Fetches the file unless it exists already. Returns within seconds; a longer download continues in the
-    /// background.
-    ///
-    /// # Errors
-    /// When the download is still running or has failed; the message says which. The caller retries.
-    fn fetch(&self) -> BoxFuture<'_, Result<Fetched, String>>;
-
-    /// Removes the fetched files. Called once the group exists.
-    fn discard(&self);
-}
-
-/// What a [`BackupSource`] found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fetched {
-    /// The backup is in the file.
-    Backup,
-    /// There is no backup, and the group may bootstrap empty.
-    Nothing,
-}
+/// Removes the copy of a backup from which a group has been restored.
+pub(crate) type DiscardBackup = Box<dyn Fn() + Send + Sync>;
 
 /// Why a backup file is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

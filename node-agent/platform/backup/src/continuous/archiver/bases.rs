@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 
 use super::{Loop, Session, TICK};
 use crate::archive::Archive;
-use crate::catalog::Catalog;
 use crate::continuous::recovery::Recovery;
 use crate::continuous::timeline::{RecoveryTarget, periods};
 use crate::create::CreateArgs;
@@ -81,7 +80,7 @@ impl Session {
             return Ok(());
         }
         let write = async |lock: &Lock| {
-            let history = Catalog::read(archive).await?.history();
+            let history = archive.history().await?;
             base.record_retention(archive, lock, &history, (group, None))
                 .await
         };
@@ -108,7 +107,7 @@ impl Session {
     }
 
     async fn read_bases(&self, archive: &Archive) -> anyhow::Result<History> {
-        let (history, group) = (Catalog::read(archive).await?.history(), self.of.member.group);
+        let (history, group) = (archive.history().await?, self.of.member.group);
         if let Some(newest) = history.entries().last() {
             let is_encrypted = newest
                 .origin

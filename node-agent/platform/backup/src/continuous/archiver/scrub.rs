@@ -13,7 +13,7 @@ use tokio_util::io::ReaderStream;
 
 use super::{Loop, Session, TICK};
 use crate::archive::Archive;
-use crate::catalog::{Catalog, is_damage};
+use crate::catalog::is_damage;
 use crate::chunks::{Chunks, checked, damaged, drain};
 use crate::contents::{ContentDigest, contents, verify_digest};
 use crate::continuous::timeline::Start;
@@ -44,7 +44,7 @@ impl Session {
 
     async fn read_back(&self) -> anyhow::Result<()> {
         let (archive, timeline) = (&*self.archive()?, self.timeline());
-        let history = Catalog::read(archive).await?.history();
+        let history = archive.history().await?;
         let start = history
             .starts(timeline)
             .pop()

@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
+use keys::secret::Secret;
 use member::config::machine::{self, MACHINE_DIR, Machine};
 use member::staging::{Staged, Staging, backup_file};
 use operator_api::admin::Difference;
 use operator_api::config::{GroupKeys, MemberConfig, ServiceKind};
 
-use super::{RestoreArgs, Verify};
+use super::{RestoreArgs, verify_config};
 use crate::change::Changes;
 
 #[derive(Debug, clap::Args)]
@@ -31,13 +32,17 @@ pub(super) async fn run(
     args: &RestoreArgs,
     data_dir: &Path,
     mut keys: GroupKeys,
-    verify: Verify<'_>,
+    named_secret: Option<&Secret>,
 ) -> anyhow::Result<ExitCode> {
-    let read = |file: &PathBuf| machine::read(None, Some(file), &machine::Options::default());
-    let (mut own, machine) = args.into.config.as_ref().map(read).transpose()?.unzip();
+    let config = args.into.config.as_deref();
+    let read = |options| {
+        config
+            .map(|file| machine::read(None, Some(file), &options))
+            .transpose()
+    };
+    let (mut own, machine) = read(machine::Options::default())?.unzip();
     let secret = machine.flatten().as_ref().map(Machine::secret);
-    keys.0
-        .extend(secret.as_ref().map(keys::secret::Secret::backup_key));
+    keys.0.extend(secret.as_ref().map(Secret::backup_key));
     expect_data_dir(data_dir, own.as_ref(), None)?;
     let mut selection = args.selection(&keys);
     if let Some(selection) = &mut selection {
@@ -52,17 +57,14 @@ pub(super) async fn run(
         true => (None, Some(crate::backup::scratch()?)),
         false => (Some(Staging::begin(data_dir)?), None),
     };
-    if let Some((scratch, file)) = scratch
-        .as_ref()
-        .zip(args.into.config.as_ref())
-        .filter(|_| secret.is_some())
-    {
+    let mut file = backup_file(data_dir);
+    if let Some(scratch) = &scratch {
+        file = scratch.path().join("backup");
         // The keys that the secret gives are written into the data directory, which a check must leave alone.
-        own = Some(machine::read(None, Some(file), &machine::Options::in_dir(scratch.path()))?.0);
+        if secret.is_some() {
+            own = read(machine::Options::in_dir(scratch.path()))?.unzip().0;
+        }
     }
-    let file = scratch
-        .as_ref()
-        .map_or_else(|| backup_file(data_dir), |dir| dir.path().join("backup"));
     let mut staged = Staged {
         backup: String::new(),
         archive: selection
@@ -87,7 +89,7 @@ pub(super) async fn run(
             member::config::check_restore(backup.state.config(), own, secret, !staged.without_config)?;
         }
         None if staged.without_config => {}
-        None => verify(&backup)?,
+        None => verify_config(&backup, named_secret)?,
     }
     staged.backup = backup::describe(&backup.header);
     staging.map_or(Ok(()), |staging| staging.finish(&staged))?;

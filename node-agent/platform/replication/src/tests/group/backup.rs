@@ -11,6 +11,7 @@ pub(super) fn restored(bytes: &[u8]) -> Group {
     let file = group.directory.path().join("backup");
     fs::write(&file, bytes).unwrap();
     group.restore = Some(RestoreFrom {
+        is_optional: false,
         file,
         service: "ledger".to_owned(),
         read: |file, _| Backup::read(file),
