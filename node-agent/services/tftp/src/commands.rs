@@ -8,6 +8,8 @@ mod profiles;
 mod sheet;
 mod standalone;
 
+use admin_client::ClientError;
+use jiff::Timestamp;
 use member::service::{Invocation, Job};
 
 /// The service's commands of `quorate-agent`.
@@ -38,4 +40,16 @@ impl Invocation for TopCommand {
             Self::RenderTemplates => Job::Blocking(|| Ok(tftp_server::rules::render_templates()?)),
         }
     }
+}
+
+/// Turns status 404 into `None`.
+fn unless_missing<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match response {
+        Err(error) if error.is_not_found() => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+fn timestamp(unix_ms: u64) -> Timestamp {
+    Timestamp::from_millisecond(i64::try_from(unix_ms).unwrap_or_default()).unwrap_or_default()
 }

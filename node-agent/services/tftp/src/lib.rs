@@ -12,11 +12,12 @@
 
 mod admin;
 mod commands;
+mod content;
 mod local;
 mod page;
 mod routes;
 mod service;
-pub mod sources;
+mod sources;
 
 use backup::Decoder;
 use futures::future::LocalBoxFuture;

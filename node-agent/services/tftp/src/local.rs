@@ -15,6 +15,8 @@ use operator_api::config::{FileSource, HttpSettings, LOCAL_ROOT, ServiceSettings
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::commands::files::import::import;
+
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 struct LocalArgs {
@@ -138,7 +140,7 @@ impl Local for Flags {
     /// files that were deleted from the directory.
     fn import(&self, leader: Leader, root: PathBuf) -> BoxFuture<'static, anyhow::Result<String>> {
         Box::pin(async move {
-            let imported = crate::commands::files::import::import(&leader, &root, Some(LOCAL_ROOT)).await?;
+            let imported = import(&leader, &root, "", (Some(LOCAL_ROOT), false)).await?;
             Ok(imported.summary(&root))
         })
     }

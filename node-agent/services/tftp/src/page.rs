@@ -6,6 +6,10 @@ use member::page::{Counted, Measure, Section, Source, Unit, counted};
 
 pub(crate) use devices::parts;
 
+const REQUESTS: &str = "quorate_tftp_requests_total";
+const TRANSFERS: &str = "quorate_tftp_transfers_total";
+const UPLOADS: &str = "quorate_tftp_uploads_total";
+
 pub(crate) const SECTION: Section = Section {
     list: "Running transfers",
     measures: &[
@@ -22,76 +26,28 @@ pub(crate) const SECTION: Section = Section {
         Measure {
             title: "Requests",
             unit: Unit::PerSecond,
-            source: Source::Rate("quorate_tftp_requests_total"),
+            source: Source::Rate(REQUESTS),
         },
     ],
     counted: &[
+        counted(REQUESTS, "not_found", "request refused: no such file"),
+        counted(REQUESTS, "busy", "request refused: too many concurrent transfers"),
+        counted(REQUESTS, "bad_mode", "request refused: unknown mode"),
+        counted(REQUESTS, "malformed", "request refused: malformed"),
+        counted(REQUESTS, "unreadable", "request refused: the file cannot be read"),
+        counted(REQUESTS, "write_refused", "upload refused: no rule allows it"),
+        counted(REQUESTS, "exists", "upload refused: the file exists"),
+        counted(REQUESTS, "too_large", "upload refused: too large"),
+        counted(REQUESTS, "disk_full", "upload refused: the disk is full"),
         counted(
-            "quorate_tftp_requests_total",
-            "not_found",
-            "request refused: no such file",
-        ),
-        counted(
-            "quorate_tftp_requests_total",
-            "busy",
-            "request refused: too many concurrent transfers",
-        ),
-        counted(
-            "quorate_tftp_requests_total",
-            "bad_mode",
-            "request refused: unknown mode",
-        ),
-        counted(
-            "quorate_tftp_requests_total",
-            "malformed",
-            "request refused: malformed",
-        ),
-        counted(
-            "quorate_tftp_requests_total",
-            "unreadable",
-            "request refused: the file cannot be read",
-        ),
-        counted(
-            "quorate_tftp_requests_total",
-            "write_refused",
-            "upload refused: no rule allows it",
-        ),
-        counted(
-            "quorate_tftp_requests_total",
-            "exists",
-            "upload refused: the file exists",
-        ),
-        counted(
-            "quorate_tftp_requests_total",
-            "too_large",
-            "upload refused: too large",
-        ),
-        counted(
-            "quorate_tftp_requests_total",
-            "disk_full",
-            "upload refused: the disk is full",
-        ),
-        counted(
-            "quorate_tftp_transfers_total",
+            TRANSFERS,
             "gave_up",
             "download aborted: the client did not respond",
         ),
-        counted(
-            "quorate_tftp_transfers_total",
-            "idle",
-            "download aborted: the client was idle",
-        ),
-        counted(
-            "quorate_tftp_uploads_total",
-            "idle",
-            "upload aborted: the client was idle",
-        ),
-        counted("quorate_tftp_uploads_total", "not_stored", "upload not stored"),
-        counted(
-            "quorate_tftp_uploads_total",
-            "too_large",
-            "upload ended: too large",
-        ),
+        counted(TRANSFERS, "idle", "download aborted: the client was idle"),
+        counted(UPLOADS, "idle", "upload aborted: the client was idle"),
+        counted(UPLOADS, "not_stored", "upload not stored"),
+        counted(UPLOADS, "too_large", "upload ended: too large"),
         Counted {
             metric: "quorate_tftp_resumed_transfers_total",
             label: None,

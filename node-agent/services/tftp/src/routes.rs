@@ -2,8 +2,7 @@
 //! no Raft.
 
 mod batch;
-pub(crate) mod devices;
-mod error;
+pub(crate) mod error;
 mod query;
 #[cfg(test)]
 mod tests;
@@ -11,57 +10,48 @@ mod tests;
 use std::io;
 use std::sync::Arc;
 
-pub(crate) use crate::routes::error::FileError;
-pub(crate) use crate::routes::query::Author;
-use crate::routes::query::{author, source};
 use admin_client::endpoints;
 use admin_client::route::Route;
+use async_trait::async_trait;
 use axum::body::Body;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 pub(crate) use member::admin::body::ByteStream;
 use member::admin::body::{drain, timed};
 use member::admin::{Call, Handlers, Outcome};
-use operator_api::admin::{FileInfo, NamePreview, NameQuery, StoredFile};
+use operator_api::admin::{FileInfo, StoredFile};
 use parking_lot::Mutex;
+
+pub(crate) use query::Author;
 
 /// Small files, each with its name.
 pub(crate) type Batch = Vec<(String, Bytes)>;
 
 /// Files that a group holds.
+#[async_trait]
 pub(crate) trait FileStore: Send + Sync + 'static {
     /// Returns a page of files sorted by path, starting after `after`. The page is empty at the end.
     /// Without `after` the read is linearizable; with it, even if empty, it uses this member's copy.
-    fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>>;
+    async fn list(&self, after: Option<String>) -> Outcome<Vec<FileInfo>>;
+
     /// Stores a file, replacing the one at that path. A sync source can replace only the files that it uploaded.
     /// `length` is the size that the client announced. A body that ends with an error changes nothing.
-    fn put(
-        &self,
-        path: String,
-        author: Author,
-        length: Option<u64>,
-        body: ByteStream,
-    ) -> BoxFuture<'_, Result<StoredFile, FileError>>;
+    async fn put(&self, path: &str, by: Author, length: Option<u64>, body: ByteStream)
+    -> Outcome<StoredFile>;
+
     /// Stores all of these files, or none. Returns the warnings for their author.
-    fn put_all(
-        &self,
-        _files: Batch,
-        _source: Option<&'static str>,
-    ) -> BoxFuture<'_, Result<Vec<String>, FileError>> {
-        Box::pin(async { Err(FileError::Inapplicable("store the files one by one".to_owned())) })
-    }
+    async fn put_all(&self, files: Batch, by: Author) -> Outcome<Vec<String>>;
 
     /// A file and its bytes.
-    fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>>;
+    async fn get(&self, path: &str) -> Outcome<(FileInfo, ByteStream)>;
+
     /// Returns content and its size by SHA-256. Unlike a read by name, this cannot return a newer version.
-    fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>>;
-    /// Removes a file. If a sync source asks (`source`), the file must have come from that source.
-    fn remove(&self, path: String, source: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>>;
-    /// Says which file a client gets for a name, and why. It renders a template.
-    fn explain(&self, asked: NameQuery) -> BoxFuture<'_, NamePreview>;
+    async fn content(&self, sha256: &str) -> Outcome<(u64, ByteStream)>;
+
+    /// Removes a file. If a sync source asks, the file must have come from that source.
+    async fn remove(&self, path: &str, by: Author) -> Outcome<()>;
 }
 
 pub(crate) type Store = Arc<dyn FileStore>;
@@ -80,7 +70,6 @@ pub(crate) fn register(handlers: &mut Handlers, files: &Store) {
     add(handlers, endpoints::PUT_FILE, files, put);
     add(handlers, endpoints::REMOVE_FILE, files, remove);
     add(handlers, endpoints::CONTENT, files, read_content);
-    handlers.add_method(endpoints::EXPLAIN, files, explain);
 }
 
 /// Streams one JSON array, page by page: ten million files would not fit into memory for each caller.
@@ -98,10 +87,8 @@ async fn list(files: Store, call: Call, _: Body) -> Outcome<Response> {
                 serde_json::to_writer(&mut json, file)?;
             }
             let next = files.list(Some(last.path.clone())).await;
-            Ok(Some((
-                Bytes::from(json),
-                (next.map_err(io::Error::other)?, comma),
-            )))
+            let next = next.map_err(io::Error::other)?;
+            Ok(Some((Bytes::from(json), (next, comma))))
         }
     });
     let bracket = |text| stream::iter([Ok(Bytes::from_static(text))]);
@@ -109,43 +96,28 @@ async fn list(files: Store, call: Call, _: Body) -> Outcome<Response> {
     Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 
-async fn explain(files: Store, _: Call, asked: NameQuery) -> Outcome<NamePreview> {
-    Ok(files.explain(asked).await)
-}
-
 async fn read(files: Store, call: Call, _: Body) -> Outcome<Response> {
-    let (info, bytes) = files.get(call.name().to_owned()).await?;
+    let (info, bytes) = files.get(call.name()).await?;
     Ok(content(&info.sha256, info.size, bytes))
 }
 
 async fn read_content(files: Store, call: Call, _: Body) -> Outcome<Response> {
-    let (size, bytes) = files.content(call.name().to_owned()).await?;
+    let (size, bytes) = files.content(call.name()).await?;
     Ok(content(call.name(), size, bytes))
 }
 
 async fn remove(files: Store, call: Call, _: Body) -> Outcome<Response> {
-    files.remove(call.name().to_owned(), source(&call)?).await?;
+    files.remove(call.name(), call.query()?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 async fn put(files: Store, call: Call, body: Body) -> Outcome<Response> {
-    let length = call
-        .parts
-        .headers
-        .get(header::CONTENT_LENGTH)
-        .and_then(|value| value.to_str().ok())
-        .and_then(|text| text.parse().ok());
+    let length = call.parts.headers.get(header::CONTENT_LENGTH);
+    let length = length.and_then(|value| value.to_str().ok()?.parse().ok());
     let body = Arc::new(Mutex::new(timed(body)));
     let lent = Arc::clone(&body);
     let lent = stream::poll_fn(move |context| lent.lock().poll_next_unpin(context)).boxed();
-    let stored = async {
-        Outcome::Ok(
-            files
-                .put(call.name().to_owned(), author(&call)?, length, lent)
-                .await?,
-        )
-    };
-    let outcome = stored.await;
+    let outcome = async { files.put(call.name(), call.query()?, length, lent).await }.await;
     if outcome.is_err() {
         drain(stream::poll_fn(move |context| body.lock().poll_next_unpin(context)).boxed()).await;
     }

@@ -3,7 +3,7 @@
 
 mod cache;
 mod contents;
-mod devices;
+
 mod naming;
 mod probes;
 mod proxy_dhcp;
@@ -17,14 +17,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
-use futures::future::BoxFuture;
+
 use listenfd::ListenFd;
 use member::config::{LiveConfig, Setup};
 use member::health::Lacks;
 use member::kubernetes::Route;
 use member::service::{Checked, Inputs, Member, Started, serve, start_node};
 use operator_api::MemberConfig;
-use operator_api::config::{LOCAL_ROOT, TftpSettings};
+use operator_api::config::{Deployment, TftpSettings};
 use replication::{Node, Replica, ServeError, Shutdown, VolatileTable};
 use tftp_core::state::TftpState;
 use tftp_server::content::ContentStore;
@@ -35,7 +35,7 @@ use tftp_server::tftp::{MovingAddress, Options};
 use tokio::sync::watch;
 
 use crate::admin::Adapter;
-use crate::sources::{PendingSources, Sources};
+use crate::sources::{Sources, is_at};
 
 /// Maximum number of rows in the status page's table of running transfers.
 const TRANSFERS_SHOWN_MAX: usize = 200;
@@ -73,24 +73,23 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         metrics: metrics.clone(),
     };
     let configured = settings::sources(&effective, false)?;
-    let sources = Sources::new(configured, LOCAL_ROOT, &files, &replica, registry)?;
-    let sources = sources.removing_orphans_if(Arc::new(move || *member.are_sources_agreed.borrow()));
-    let lacks = lacks(files.clone(), sources.pending(), replica.volatile());
-    let web = serve_web(
-        web(tftp, member.sockets, &options, &replica)?,
-        member.until.clone(),
-    );
-    let service = tftp_server::tftp::serve(options, replica.clone(), member.until);
-    let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
-    let (is_cache, shared) = (cache.is_some(), (controls, metrics.clone()));
-    let role = (
-        is_cache,
-        config.deployment() == operator_api::config::Deployment::Pod,
-    );
-    let admin = Adapter::new(files.clone(), replica.clone(), shared, sources.control(), role);
-    let upkeep = keep_boot_records(&files, &replica, is_cache);
-    let reconfigure = settings::reconfigure(updates, files.clone(), sources.updates(), replica.health());
-    let serving = Box::pin(serve_until_stopped(serve(service), web, sources, upkeep));
+    let sources = Sources::new(configured, &files, &replica, member.are_sources_agreed, registry)?;
+    let lacks = lacks(files.clone(), sources.clone(), replica.volatile());
+    let web = web(tftp, member.sockets, &options, &replica)?;
+    let web = serve_web(web, member.until.clone());
+    let service = serve(tftp_server::tftp::serve(options, replica.clone(), member.until));
+    let reconfigure = settings::reconfigure(updates, files.clone(), sources.clone(), replica.health());
+    let admin = Adapter {
+        files: files.clone(),
+        replica: replica.clone(),
+        controls,
+        metrics: metrics.clone(),
+        sources,
+        is_cache: cache.is_some(),
+        is_pod: config.deployment() == Deployment::Pod,
+        fetches: Default::default(),
+    };
+    let serving = Box::pin(serve_until_stopped(service, web, admin.clone()));
     let counted = admin.clone();
     let started = Started {
         contents: Some(Arc::new(contents::Contents(files, replica.clone()))),
@@ -100,10 +99,11 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         lacks,
         handlers: admin.handlers(),
         missing_files: Some(Arc::new(move || counted.missing())),
+        page_parts: Some(crate::page::parts(admin.clone())),
         probed: probes::ports,
         ..Started::new((node, live), client_address, serving)
     };
-    let started = proxy_dhcp::beside(started, for_dhcp, admin);
+    let started = proxy_dhcp::beside(started, admin);
     match cache {
         Some(cache) => cache::beside(cache, started, registry),
         None => Ok(started),
@@ -114,28 +114,19 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
 async fn serve_until_stopped(
     tftp: impl Future<Output = Result<(), ServeError>>,
     web: impl Future<Output = Result<(), ServeError>>,
-    sources: Sources,
-    upkeep: impl Future<Output = Infallible>,
+    admin: Adapter,
 ) -> Result<(), ServeError> {
     tokio::select! {
         ended = async { tokio::try_join!(tftp, web).map(drop) } => ended,
-        never = sources.run() => match never {},
-        never = upkeep => match never {},
+        never = admin.sources.run() => match never {},
+        never = keep_boot_records(admin.files, admin.replica), if !admin.is_cache => match never {},
     }
 }
 
 /// Migrates the boot scripts of earlier releases, and reports profiles that lack a file. An edge cache leaves both to its group.
-fn keep_boot_records(
-    files: &Files,
-    replica: &Replica<TftpState>,
-    is_cache: bool,
-) -> BoxFuture<'static, Infallible> {
-    if is_cache {
-        return Box::pin(std::future::pending());
-    }
-    let migration = tftp_server::boot::legacy::convert(files.clone(), replica.clone());
-    let alarm = tftp_server::boot::missing::report(replica.clone());
-    Box::pin(async { tokio::join!(migration, alarm).0 })
+async fn keep_boot_records(files: Files, replica: Replica<TftpState>) -> Infallible {
+    let migration = tftp_server::boot::legacy::convert(files, replica.clone());
+    tokio::join!(migration, tftp_server::boot::missing::report(replica)).0
 }
 
 /// Starts the node, and lets the effects of a change count the files of a source.
@@ -145,12 +136,9 @@ async fn start_counting(setup: &Setup) -> anyhow::Result<(Node, Replica<TftpStat
     live.count_files_with(move |name, except| {
         counted.local(|state| {
             // A name does not tell whether it is from before a move, until the source is imported at its new place.
-            let imported = state
-                .source_records()
-                .get(name)
-                .and_then(|record| record.imported.as_deref());
-            let except = except
-                .filter(|place| imported.is_some_and(|imported| crate::sources::is_at(imported, place)));
+            let record = state.source_records().get(name);
+            let imported = record.and_then(|own| own.imported.as_deref());
+            let except = except.filter(|place| imported.is_some_and(|imported| is_at(imported, place)));
             let own = state.sourced().filter(|(.., source)| *source == name);
             own.filter(|(path, ..)| except.is_none_or(|place| !path.as_str().starts_with(place)))
                 .count()
@@ -254,7 +242,7 @@ fn moving_address(config: &MemberConfig, route: Option<Route>) -> anyhow::Result
 /// Returns why this member is not ready; `None` when it is. A member that lacks some file content is not ready, so that
 /// it is not counted as a full replica. Nor is the leader of a new group before its first import from the sync sources,
 /// since it has nothing to serve.
-fn lacks(files: Files, pending: PendingSources, downloads: VolatileTable) -> Lacks {
+fn lacks(files: Files, sources: Sources, downloads: VolatileTable) -> Lacks {
     Arc::new(move || {
         let missing = files.lacking();
         if missing > 0 {
@@ -265,7 +253,7 @@ fn lacks(files: Files, pending: PendingSources, downloads: VolatileTable) -> Lac
         if downloads.awaits_copy() {
             return Some("receiving the running downloads from the leader".to_owned());
         }
-        let source = pending.first_blocking()?;
+        let source = sources.first_blocking()?;
         Some(format!(
             "importing the files of the source {source} for the first time"
         ))

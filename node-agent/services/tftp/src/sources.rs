@@ -12,7 +12,7 @@ mod claims;
 mod contact;
 mod directory;
 mod drift;
-mod file;
+
 mod follow;
 mod held;
 mod http;
@@ -30,222 +30,179 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use operator_api::config::{FileSource, LOCAL_ROOT};
 use parking_lot::Mutex;
 use prometheus::{IntGaugeVec, Opts, Registry};
-use replication::Replica;
-use tftp_core::state::TftpState;
+use replication::{Leadership, Replica};
+use tftp_core::state::{SourceRecord, TftpState};
 use tftp_server::files::Files;
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-pub use directory::location;
-use follow::{follow, leads};
-pub use http::{HttpFile, download};
-use orphans::Orphans;
-pub use orphans::{DecisionError, SourceControl};
-pub use source::{Source, is_at};
-use sync::SourceSync;
+pub(crate) use directory::location;
+pub(crate) use http::download;
+pub(crate) use source::{Source, is_at};
 
-/// The configured sources of a group.
-pub struct Sources {
-    configured: SourceUpdates,
-    orphans: Orphans,
-    pending: PendingSources,
-}
+/// The data of a file.
+pub(crate) type Chunks = BoxStream<'static, anyhow::Result<Bytes>>;
 
-/// Replaces the sources while they run. Clones control the same sources.
-#[derive(Clone, Default)]
-pub struct SourceUpdates(Arc<(Mutex<Option<SourcesByName>>, Notify)>);
-
-type SourcesByName = BTreeMap<String, Source>;
-
-impl SourceUpdates {
-    /// Sets the sources, keyed by their unique names. Those whose settings are unchanged are not interrupted.
-    pub fn set(&self, configured: BTreeMap<String, Source>) {
-        *self.0.0.lock() = Some(configured);
-        self.0.1.notify_one();
-    }
-
-    fn take(&self) -> Option<BTreeMap<String, Source>> {
-        self.0.0.lock().take()
-    }
-}
-
-/// The file sources whose initial import has not finished since this member started. An initial import finishes when
-/// all files are imported, or after `INITIAL_SCANS_MAX` scans.
+/// The configured sources of a group. Clones control the same sources.
 #[derive(Clone)]
-pub struct PendingSources {
-    names: Arc<Mutex<BTreeSet<String>>>,
+pub(crate) struct Sources {
+    files: Files,
     replica: Replica<TftpState>,
+    configured: Arc<Mutex<Configured>>,
+    updated: Arc<Notify>,
+    /// Whether no other member has further sources, whose files a failover would otherwise remove.
+    are_agreed: watch::Receiver<bool>,
+    /// For each source that this member syncs, 1 while the group has all of its files.
+    same: IntGaugeVec,
 }
 
-impl PendingSources {
-    /// The name of a file source that keeps the leader from being ready: its initial import is unfinished, and the
-    /// group has none of its files yet. Always `None` on followers. A failing source blocks readiness for only
-    /// `INITIAL_SCANS_MAX` scans, so that the other files get served.
-    pub fn first_blocking(&self) -> Option<String> {
-        if !leads(&self.replica.leadership().borrow()) {
-            return None;
-        }
-        let names = self.names.lock();
-        let mut pending = names.iter();
-        self.replica.local(|state| {
-            let is_new = |name: &&String| !state.sourced().any(|(_, _, source)| source == name.as_str());
-            pending.find(is_new).cloned()
-        })
-    }
-
-    fn finish(&self, name: &str) {
-        let mut names = self.names.lock();
-        names.remove(name);
-    }
+/// The sources in this member's configuration.
+#[derive(Default)]
+struct Configured {
+    /// The sources that are about to replace the running ones.
+    update: Option<BTreeMap<String, Source>>,
+    /// The definition of each running source, by name.
+    definitions: BTreeMap<String, String>,
+    /// The sources that this process has stopped, and that may still have files.
+    stopped: BTreeSet<String>,
+    /// The sources whose initial import has not finished since this member started. An initial import finishes when all
+    /// files are imported, or after `INITIAL_SCANS_MAX` scans.
+    pending: BTreeSet<String>,
 }
 
 impl Sources {
     /// Prepares the `configured` sources, keyed by their unique names, and registers their metric.
-    ///
-    /// `external` is the name of a source whose files another process imports at startup. It never delays readiness,
-    /// and its files stay when it is not configured.
-    ///
-    /// # Errors
-    /// When the metric is registered already.
-    pub fn new(
+    pub(crate) fn new(
         configured: BTreeMap<String, Source>,
-        external: &'static str,
         files: &Files,
         replica: &Replica<TftpState>,
+        are_agreed: watch::Receiver<bool>,
         metrics: &Registry,
     ) -> Result<Self, prometheus::Error> {
-        let same = IntGaugeVec::new(
-            Opts::new(
-                "quorate_tftp_source_same",
-                "On the member that syncs the source, 1 if the group's files are in sync with it, otherwise 0.",
-            ),
-            &["source"],
-        )?;
+        let help =
+            "On the member that syncs the source, 1 if the group's files are in sync with it, otherwise 0.";
+        let same = IntGaugeVec::new(Opts::new("quorate_tftp_source_same", help), &["source"])?;
         metrics.register(Box::new(same.clone()))?;
-        let pending = configured
-            .iter()
-            .filter(|(name, source)| *name != external && source.member.is_none());
-        let pending = PendingSources {
-            names: Arc::new(Mutex::new(pending.map(|(name, _)| name.clone()).collect())),
-            replica: replica.clone(),
+        // `local` imports its directory itself, once the group is ready.
+        let awaited = |(name, source): &(&String, &Source)| *name != LOCAL_ROOT && source.member.is_none();
+        let pending = configured.iter().filter(awaited).map(|(name, _)| name.clone());
+        let configured = Configured {
+            pending: pending.collect(),
+            update: Some(configured),
+            ..Configured::default()
         };
-        let updates = SourceUpdates::default();
-        updates.set(configured);
         Ok(Self {
-            configured: updates,
-            orphans: Orphans {
-                control: SourceControl {
-                    files: files.clone(),
-                    replica: replica.clone(),
-                    configured: watch::Sender::default(),
-                    same,
-                },
-                external,
-                are_agreed: Arc::new(|| true),
-            },
-            pending,
+            files: files.clone(),
+            replica: replica.clone(),
+            configured: Arc::new(Mutex::new(configured)),
+            updated: Arc::default(),
+            are_agreed,
+            same,
         })
     }
 
-    /// Removes the files of a source that is not configured here only while `are_agreed` returns true. It should do so
-    /// when no other member has further sources, whose files a failover would otherwise remove.
-    #[must_use]
-    pub fn removing_orphans_if(mut self, are_agreed: Arc<dyn Fn() -> bool + Send + Sync>) -> Self {
-        self.orphans.are_agreed = are_agreed;
-        self
+    /// Replaces the sources. Those whose settings are unchanged are not interrupted.
+    pub(crate) fn set(&self, configured: BTreeMap<String, Source>) {
+        self.configured.lock().update = Some(configured);
+        self.updated.notify_one();
     }
 
-    /// Returns the handle for an administrator's decisions.
-    pub fn control(&self) -> SourceControl {
-        self.orphans.control.clone()
+    pub(crate) fn is_configured(&self, source: &str) -> bool {
+        self.configured.lock().definitions.contains_key(source)
     }
 
-    /// Returns a live view of the sources whose initial import is unfinished. [`Self::run`] removes each source as it
-    /// finishes.
-    pub fn pending(&self) -> PendingSources {
-        self.pending.clone()
+    /// Whether this member syncs `source`, and the group has all of its files.
+    pub(crate) fn is_imported(&self, source: &str) -> bool {
+        // Reading the gauge of any other name would create it.
+        self.is_configured(source) && self.same.with_label_values(&[source]).get() == 1
     }
 
-    /// Returns the handle that replaces the sources.
-    pub fn updates(&self) -> SourceUpdates {
-        self.configured.clone()
+    /// The name of a file source that keeps the leader from being ready: its initial import is unfinished, and the
+    /// group has none of its files yet. Always `None` on followers. A failing source blocks readiness for only
+    /// `INITIAL_SCANS_MAX` scans, so that the other files get served.
+    pub(crate) fn first_blocking(&self) -> Option<String> {
+        let pending = self.leads().then(|| self.configured.lock().pending.clone())?;
+        let is_new = |state: &TftpState, name: &str| !state.sourced().any(|(.., source)| source == name);
+        self.replica
+            .local(|state| pending.into_iter().find(|name| is_new(state, name)))
     }
 
     /// Syncs every source that this member is responsible for. Never returns.
-    pub fn run(self) -> BoxFuture<'static, Infallible> {
-        Box::pin(async move {
-            // A task ends only by a panic, which is logged, or when its source changes. The other tasks continue.
-            let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::new());
-            let (leadership, mut checks) = (self.orphans.control.replica.leadership(), 0);
-            loop {
-                if let Some(configured) = self.configured.take() {
-                    self.replace(&mut tasks, &mut running, configured).await;
-                }
-                let tidy = async {
-                    let is_leader = leads(&leadership.borrow());
-                    self.orphans.check(is_leader, &mut checks).await;
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                };
-                tokio::select! {
-                    () = self.configured.0.1.notified() => {}
-                    () = tidy => {}
-                }
+    pub(crate) async fn run(self) -> Infallible {
+        // A task ends only by a panic, which is logged, or when its source changes. The other tasks continue.
+        let (mut tasks, mut running, mut checks) = (JoinSet::new(), BTreeMap::new(), 0);
+        loop {
+            let update = self.configured.lock().update.take();
+            if let Some(sources) = update {
+                self.replace(&mut tasks, &mut running, sources).await;
             }
-        })
+            let tidy = async {
+                self.check_orphans(&mut checks).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
+            };
+            tokio::select! {
+                () = self.updated.notified() => {}
+                () = tidy => {}
+            }
+        }
     }
 
     /// Stops the sources that are gone or have changed, and starts the new ones.
-    async fn replace(
-        &self,
-        tasks: &mut JoinSet<()>,
-        running: &mut Running,
-        configured: BTreeMap<String, Source>,
-    ) {
+    async fn replace(&self, tasks: &mut JoinSet<()>, running: &mut Running, new: BTreeMap<String, Source>) {
         while tasks.try_join_next().is_some() {}
-        let owners = configured
-            .iter()
-            .map(|(name, source)| (name.clone(), source.writable.clone()));
-        self.orphans.control.files.set_owners(owners.collect());
-        self.orphans.control.configured.send_modify(|known| {
-            let definitions = configured
+        let owners = new.iter().map(|(name, own)| (name.clone(), own.writable.clone()));
+        self.files.set_owners(owners.collect());
+        {
+            let definitions = new
                 .iter()
-                .map(|(name, source)| (name.clone(), source.definition.clone()));
+                .map(|(name, own)| (name.clone(), own.definition.clone()));
+            let gone = running.keys().filter(|name| !new.contains_key(*name));
+            let mut known = self.configured.lock();
             known.definitions = definitions.collect();
-            known.stopped.extend(
-                running
-                    .keys()
-                    .filter(|name| !configured.contains_key(*name))
-                    .cloned(),
-            );
-        });
+            known.stopped.extend(gone.cloned());
+        }
         let ended = running.extract_if(.., |name, (settings, _)| {
-            configured
-                .get(name)
-                .is_none_or(|source| source.settings != *settings)
+            new.get(name).is_none_or(|source| source.settings != *settings)
         });
         for (name, (_, task)) in Vec::from_iter(ended) {
             // A task clears its source's alarm when it ends, so its successor must start later.
             task.abort();
             while !task.is_finished() && tasks.join_next().await.is_some() {}
-            self.pending.finish(&name);
+            self.configured.lock().pending.remove(&name);
         }
-        for (name, source) in configured {
-            running.entry(name).or_insert_with_key(|name| {
-                let sync = SourceSync::new(name, &source, &self.orphans);
-                (
-                    source.settings.clone(),
-                    tasks.spawn(follow(source, sync, self.pending.clone())),
-                )
-            });
+        for (name, source) in new {
+            let (settings, task) = (source.settings.clone(), follow::follow(source, self.clone()));
+            running
+                .entry(name)
+                .or_insert_with(|| (settings, tasks.spawn(task)));
         }
+    }
+
+    fn leads(&self) -> bool {
+        matches!(*self.replica.leadership().borrow(), Leadership::Leader { .. })
+    }
+
+    fn record(&self, source: &str) -> Option<SourceRecord> {
+        self.replica
+            .local(|state| state.source_records().get(source).cloned())
+    }
+
+    fn is_accepted(&self, source: &str) -> bool {
+        let accepted = self.record(source).and_then(|record| record.accepted_unix_ms);
+        accepted.is_some_and(|at| self.replica.unix_ms().saturating_sub(at) < ACCEPTED_FOR_MS)
     }
 }
 
 /// The settings and the task of each running source, by name.
-type Running = BTreeMap<String, (String, AbortHandle)>;
+type Running = BTreeMap<String, (FileSource, AbortHandle)>;
 
 /// How often to check for files whose source is no longer configured.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long an administrator's acceptance stays valid, in milliseconds. It must not apply to a later difference.
+const ACCEPTED_FOR_MS: u64 = 5 * 60 * 1000;

@@ -5,7 +5,7 @@ mod edits;
 mod input;
 mod output;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
 
@@ -13,12 +13,13 @@ use admin_client::endpoints;
 use bytes::Bytes;
 use member::admin::{Call, ErrorResponse, Handlers, Outcome, StatusCode};
 use operator_api::admin::boot::{
-    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, Marked,
-    OnTerms, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary, Selection,
+    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, Marked, OnTerms,
+    PAGE_DEVICES_MAX, ProfileStored, ProfileSummary, Selection,
 };
+use tftp_core::path::FilePath;
 use tftp_core::state::{ContentHash, TftpState};
-use tftp_server::boot::inventory::{Change, Declared, DeviceName, Edited, Profile, Refusal, Start};
-use tftp_server::boot::{Boot, DEVICES, Device, Identity, Mac, PROFILES, ProfileName};
+use tftp_server::boot::inventory::{Change, Declared, DeviceName, Edited, Loader, Profile, Refusal, Start};
+use tftp_server::boot::{Boot, DEVICES, Device, Identity, Mac, PROFILES, ProfileName, answers};
 use tftp_server::files::BootError;
 use tftp_server::rules::boot::{BootFault, ProfileBoot};
 use tftp_server::rules::template::TemplateRequest;
@@ -26,28 +27,28 @@ use tftp_server::rules::templates::TRIAL_TIME_MAX;
 use tokio::time::Instant;
 
 use super::{Adapter, checked, propose_error, put_error};
-use crate::routes::FileError;
-pub(super) use declared::Fetches;
-use input::invalid;
+use crate::routes::error::{conflict, full, invalid, unavailable};
+pub(crate) use declared::Fetches;
+
 use output::Stages;
 
 /// Maximum number of devices for which one request renders their profile, to report a missing variable early.
 const CHECKED_DEVICES_MAX: usize = 20;
 
 impl Adapter {
-    pub(super) async fn change(&self, change: Change) -> Result<Vec<Edited>, FileError> {
+    pub(super) async fn change(&self, change: Change) -> Outcome<Vec<Edited>> {
         self.check_own()?;
         self.files.change_boot(change).await.map_err(boot_error)
     }
 
     /// Call it before the profile is committed, so that no device gets that without the mark.
-    async fn mark(&self, name: &ProfileName, new: &Profile, installs: bool) -> Result<(), FileError> {
+    async fn mark(&self, name: &ProfileName, new: &Profile, installs: bool) -> Outcome<()> {
         if !installs || self.read(false, |state| state.inventory().installs(name)).await? {
             return Ok(());
         }
         let permanent = |state: &TftpState| state.inventory().permanent_device(name, new).cloned();
         if let Some(device) = self.read(false, permanent).await? {
-            return Err(FileError::Inapplicable(format!(
+            return Err(conflict(format!(
                 "{device} boots the profile `{name}` every time, and would then install every time: give the installer \
                  another name, or change that device's assignment first"
             )));
@@ -55,15 +56,20 @@ impl Adapter {
         self.change(Change::MarkInstaller(name.clone())).await.map(drop)
     }
 
-    async fn stages(&self) -> Result<Stages, FileError> {
+    fn has_file(&self, path: &FilePath, content: ContentHash) -> bool {
+        let has_it = |state: &TftpState| state.lookup(path).is_some_and(|file| file.content == content);
+        self.replica.local(has_it)
+    }
+
+    async fn stages(&self) -> Outcome<Stages> {
         let metrics = self.metrics.clone();
         let stages = base::blocking(move || Stages::of(&metrics.history())).await;
-        let stages = stages.map_err(|error| FileError::Unavailable(error.to_string()))?;
+        let stages = stages.map_err(unavailable)?;
         Ok(self.replica.local(|state| stages.with_conflicts(state)))
     }
 
     /// Checks a profile's stored templates, and protects what they include. Its command line is stored first, if that is one.
-    async fn check_templates(&self, name: &ProfileName, profile: &mut Profile) -> Result<(), FileError> {
+    async fn check_templates(&self, name: &ProfileName, profile: &mut Profile) -> Outcome<()> {
         let path_of = |file: &str| checked(&format!("{}{file}", name.directory()));
         let attached = profile.files.iter().filter(|(_, file)| file.is_template);
         let mut templates = Vec::from_iter(attached.map(|(name, file)| (name.as_str(), &file.stored)));
@@ -74,10 +80,7 @@ impl Adapter {
         } = &profile.start
         {
             let (path, text) = (path_of(file)?, Bytes::from(cmdline.clone()));
-            let stored = self
-                .replica
-                .local(|state| state.lookup(&path).map(|file| file.content));
-            if stored != Some(ContentHash::of(&text)) {
+            if !self.has_file(&path, ContentHash::of(&text)) {
                 let body = futures::stream::iter([Ok::<_, Infallible>(text)]);
                 self.files.put(path, body, None).await.map_err(put_error)?;
             }
@@ -96,21 +99,14 @@ impl Adapter {
 
     /// Refuses a new version of a profile that a device could not boot although it can boot the stored one. Returns the
     /// problems that devices have with both.
-    async fn try_profile(
-        &self,
-        name: &ProfileName,
-        new: &Profile,
-    ) -> Result<BTreeMap<String, String>, FileError> {
+    async fn try_profile(&self, name: &ProfileName, new: &Profile) -> Outcome<BTreeMap<String, String>> {
         let now_ms = self.files.wall_ms();
-        let devices: Vec<_> = self.replica.local(|state| {
+        let (devices, is_stored) = self.replica.local(|state| {
             let devices = state.inventory().devices_after(None);
-            let devices =
-                devices.filter(|(_, own)| tftp_server::boot::answers::are_needed(own, name, now_ms));
-            devices.map(|(name, _)| name.clone()).collect()
+            let devices = devices.filter(|(_, own)| answers::are_needed(own, name, now_ms));
+            let devices = Vec::from_iter(devices.map(|(name, _)| name.clone()));
+            (devices, state.inventory().profile(name).is_some())
         });
-        let is_stored = self
-            .replica
-            .local(|state| state.inventory().profile(name).is_some());
         let (mut problems, deadline) = (BTreeMap::new(), Instant::now() + TRIAL_TIME_MAX);
         for device in devices.iter().take_while(|_| Instant::now() < deadline) {
             // A profile without templates is checked without any wait.
@@ -165,7 +161,7 @@ impl Adapter {
         };
         match asked.cmdline().await {
             Err(BootFault::Faulty(why)) => Some(why),
-            Ok(cmdline) if profile.loader == tftp_server::boot::inventory::Loader::Shim => {
+            Ok(cmdline) if profile.loader == Loader::Shim => {
                 let words = tftp_server::boot::grub::words(&cmdline.to_string());
                 words.err().map(|unfit| unfit.to_string())
             }
@@ -191,10 +187,9 @@ impl Adapter {
         handlers.add_method(endpoints::RELEASE_PROFILE, self, Self::release_profile);
     }
 
-    async fn devices(self, call: Call, query: BootDevicesQuery) -> Result<Vec<BootDevice>, FileError> {
-        let after: Option<DeviceName> = (!query.after.is_empty())
-            .then(|| input::parsed(&query.after))
-            .transpose()?;
+    async fn devices(self, call: Call, query: BootDevicesQuery) -> Outcome<Vec<BootDevice>> {
+        let after = Some(query.after.as_str()).filter(|after| !after.is_empty());
+        let after: Option<DeviceName> = after.map(input::parsed).transpose()?;
         let stages = self.stages().await?;
         let page = |state: &TftpState| {
             let inventory = state.inventory();
@@ -217,11 +212,10 @@ impl Adapter {
 
     /// At most `limit` boot devices from this member's state, for the status page: failed ones, pending installations, and
     /// then the latest boots.
-    pub(crate) async fn overview(&self, limit: usize) -> Result<Vec<BootDevice>, FileError> {
+    pub(crate) async fn overview(&self, limit: usize) -> Outcome<Vec<BootDevice>> {
         let stages = self.stages().await?;
-        Ok(self
-            .replica
-            .local(|state| stages.overview(state.inventory(), limit)))
+        self.read(true, |state| stages.overview(state.inventory(), limit))
+            .await
     }
 
     async fn device(self, call: Call, (): ()) -> Outcome<BootDevice> {
@@ -234,59 +228,25 @@ impl Adapter {
         Ok(BootDevice { problem, ..device })
     }
 
-    async fn ignores(self, call: Call, (): ()) -> Result<bool, FileError> {
+    async fn ignores(self, call: Call, (): ()) -> Outcome<bool> {
         let shared = input::parsed(call.name())?;
         self.read(false, |state| state.inventory().is_ignored(&shared))
             .await
     }
 
-    async fn ignore(self, call: Call, (): ()) -> Result<(), FileError> {
-        match input::parsed(call.name())? {
-            Device::Mac(_) | Device::Default => Err(invalid("only a UUID or `serial:TEXT` can be ignored")),
-            shared
-                if self
-                    .read(false, |state| state.inventory().is_ignored(&shared))
-                    .await? =>
-            {
-                Ok(())
-            }
-            shared => self.change(Change::Ignore(shared)).await.map(drop),
+    async fn ignore(self, call: Call, (): ()) -> Outcome<()> {
+        let shared = input::parsed(call.name())?;
+        if matches!(shared, Device::Mac(_) | Device::Default) {
+            return Err(invalid("only a UUID or `serial:TEXT` can be ignored"));
         }
+        if !self.clone().ignores(call, ()).await? {
+            self.change(Change::Ignore(shared)).await?;
+        }
+        Ok(())
     }
 
-    async fn profiles(self, call: Call, (): ()) -> Result<BootProfiles, FileError> {
-        self.read(call.accepts_stale(), |state| {
-            let stored = state.files_with(PROFILES).filter_map(|(path, _)| {
-                path.as_str()
-                    .strip_prefix(PROFILES)?
-                    .strip_suffix("/boot.ipxe")?
-                    .parse()
-                    .ok()
-            });
-            let names = state
-                .inventory()
-                .profiles()
-                .map(|(name, ..)| name.clone())
-                .chain(stored);
-            let profiles = std::collections::BTreeSet::<ProfileName>::from_iter(names).into_iter();
-            let profiles = profiles.map(|name| ProfileSummary {
-                bytes: state
-                    .files_with(&name.directory())
-                    .map(|(_, file)| file.size)
-                    .sum(),
-                declared: declared::stored_digest(state, &name),
-                name: name.to_string(),
-            });
-            let scripts = state.files_with(DEVICES).filter_map(|(path, _)| {
-                let device = Device::from_file_name(path.as_str().strip_prefix(DEVICES)?)?;
-                Some((device.to_string(), path.to_string()))
-            });
-            BootProfiles {
-                profiles: profiles.collect(),
-                scripts: BTreeMap::from_iter(scripts),
-            }
-        })
-        .await
+    async fn profiles(self, call: Call, (): ()) -> Outcome<BootProfiles> {
+        self.read(call.accepts_stale(), profiles).await
     }
 
     async fn profile(self, call: Call, (): ()) -> Outcome<Marked<BootProfile>> {
@@ -306,7 +266,7 @@ impl Adapter {
         found.ok_or_else(|| missing("profile", call.name()))
     }
 
-    async fn put_profile(self, call: Call, marked: Marked<BootProfile>) -> Result<ProfileStored, FileError> {
+    async fn put_profile(self, call: Call, marked: Marked<BootProfile>) -> Outcome<ProfileStored> {
         self.check_own()?;
         let (name, mut profile): (ProfileName, _) =
             (input::parsed(call.name())?, input::profile(marked.profile)?);
@@ -324,13 +284,13 @@ impl Adapter {
         Ok(ProfileStored { problems })
     }
 
-    async fn remove_profile(self, call: Call, (): ()) -> Result<(), FileError> {
+    async fn remove_profile(self, call: Call, (): ()) -> Outcome<()> {
         let name = input::parsed(call.name())?;
         self.check_no_resource(&name).await?;
         self.change(Change::RemoveProfile(name)).await.map(drop)
     }
 
-    async fn check_no_resource(&self, name: &ProfileName) -> Result<(), FileError> {
+    async fn check_no_resource(&self, name: &ProfileName) -> Outcome<()> {
         let is_declared = |state: &TftpState| state.inventory().declarations().profile(name).is_some();
         match self.is_pod && self.read(false, is_declared).await? {
             true => Err(of_resource("BootProfile", &name.to_string())),
@@ -338,31 +298,48 @@ impl Adapter {
         }
     }
 
-    async fn declare_device(self, call: Call, declared: OnTerms<DeclaredDevice>) -> Result<(), FileError> {
+    async fn declare_device(self, call: Call, declared: OnTerms<DeclaredDevice>) -> Outcome<()> {
         let terms = input::terms(&declared, declared.device.installation.is_some())?;
         let device = input::declared_device(call.name().to_owned(), declared.device)?;
         self.change(Change::DeclareOnTerms(device, terms)).await.map(drop)
     }
 
-    async fn release_device(self, call: Call, (): ()) -> Result<(), FileError> {
+    async fn release_device(self, call: Call, (): ()) -> Outcome<()> {
         let release = Declared::ReleaseDevice(input::parsed(call.name())?);
         self.change(Change::Declare(release)).await.map(drop)
     }
 
-    async fn declare_profile(
-        self,
-        call: Call,
-        profile: Marked<DeclaredProfile>,
-    ) -> Result<ProfileProgress, FileError> {
-        self.fetch_profile(input::parsed(call.name())?, profile).await
-    }
-
-    async fn release_profile(self, call: Call, (): ()) -> Result<(), FileError> {
+    async fn release_profile(self, call: Call, (): ()) -> Outcome<()> {
         let name = input::parsed(call.name())?;
         self.fetches.cancel(&name);
-        self.change(Change::Declare(Declared::ReleaseProfile(name)))
-            .await
-            .map(drop)
+        let release = Declared::ReleaseProfile(name);
+        self.change(Change::Declare(release)).await.map(drop)
+    }
+}
+
+/// The profiles that have a record or a stored script, and the devices that have a stored script.
+fn profiles(state: &TftpState) -> BootProfiles {
+    let scripted = state.files_with(PROFILES).filter_map(|(path, _)| {
+        let name = path.as_str().strip_prefix(PROFILES)?.strip_suffix("/boot.ipxe")?;
+        name.parse::<ProfileName>().ok()
+    });
+    let recorded = state.inventory().profiles().map(|(name, ..)| name.clone());
+    let names = BTreeSet::from_iter(recorded.chain(scripted));
+    let profiles = names.into_iter().map(|name| ProfileSummary {
+        bytes: state
+            .files_with(&name.directory())
+            .map(|(_, file)| file.size)
+            .sum(),
+        declared: declared::stored_digest(state, &name),
+        name: name.to_string(),
+    });
+    let scripts = state.files_with(DEVICES).filter_map(|(path, _)| {
+        let device = Device::from_file_name(path.as_str().strip_prefix(DEVICES)?)?;
+        Some((device.to_string(), path.to_string()))
+    });
+    BootProfiles {
+        profiles: profiles.collect(),
+        scripts: scripts.collect(),
     }
 }
 
@@ -372,17 +349,17 @@ fn missing(kind: &str, name: &str) -> ErrorResponse {
     ErrorResponse::new(StatusCode::NOT_FOUND, error)
 }
 
-fn of_resource(kind: &str, name: &str) -> FileError {
-    FileError::Inapplicable(format!(
+fn of_resource(kind: &str, name: &str) -> ErrorResponse {
+    conflict(format!(
         "`{name}` belongs to a {kind}: change or delete that resource. If it is absent, as after a restore, apply it first"
     ))
 }
 
-fn boot_error(error: BootError) -> FileError {
+fn boot_error(error: BootError) -> ErrorResponse {
     match error {
         BootError::Propose(error) => propose_error(error),
-        BootError::Refused(Refusal::Full) => FileError::Full(error.to_string()),
-        BootError::Refused(_) => FileError::Inapplicable(error.to_string()),
-        BootError::NotRelayed(why) => FileError::Unavailable(why),
+        BootError::Refused(Refusal::Full) => full(error),
+        BootError::Refused(_) => conflict(error),
+        BootError::NotRelayed(why) => unavailable(why),
     }
 }

@@ -1,13 +1,12 @@
 //! Connects the group's trash and its sources to the admin API.
 
 use admin_client::endpoints;
-use member::admin::{Call, ErrorResponse, Handlers, Outcome, StatusCode};
+use member::admin::{Call, Handlers, Outcome};
 use operator_api::admin::trash::{TrashQuery, TrashSelection, TrashedFile, Undeleted, VERSIONS_MAX};
-use tftp_core::state::TftpState;
+use tftp_core::state::{Command, SourceChange, TftpState};
 
 use super::{Adapter, propose_error, put_error};
-use crate::routes::FileError;
-use crate::sources::DecisionError;
+use crate::routes::error::{conflict, invalid};
 
 impl Adapter {
     /// An edge cache has no trash and no sources, so each of these handlers refuses the request there.
@@ -22,7 +21,7 @@ impl Adapter {
         handlers.add_method(endpoints::KEEP_SOURCE, self, Self::keep);
     }
 
-    async fn trash(self, call: Call, query: TrashQuery) -> Result<Vec<TrashedFile>, FileError> {
+    async fn trash(self, call: Call, query: TrashQuery) -> Outcome<Vec<TrashedFile>> {
         self.check_own()?;
         let page = |state: &TftpState| {
             let versions = state.trash_after(query.after);
@@ -49,37 +48,55 @@ impl Adapter {
 
     async fn purge(self, _: Call, selection: TrashSelection) -> Outcome<()> {
         self.check_own()?;
-        Ok(self.files.purge(ids(selection)?).await.map_err(propose_error)?)
+        self.files.purge(ids(selection)?).await.map_err(propose_error)
     }
 
-    async fn source_names(self, _: Call, (): ()) -> Result<Vec<String>, FileError> {
+    async fn source_names(self, _: Call, (): ()) -> Outcome<Vec<String>> {
         self.check_leader().await?;
         Ok(self.files.owners())
     }
 
-    async fn locations(self, call: Call, (): ()) -> Result<Vec<String>, FileError> {
+    async fn locations(self, call: Call, (): ()) -> Outcome<Vec<String>> {
         self.check_own()?;
         self.read(false, |state| state.source_locations(call.name()))
             .await
     }
 
-    async fn imported(self, call: Call, (): ()) -> Result<bool, FileError> {
+    async fn imported(self, call: Call, (): ()) -> Outcome<bool> {
         self.check_leader().await?;
         Ok(self.sources.is_imported(call.name()))
     }
 
-    async fn accept(self, call: Call, (): ()) -> Result<(), FileError> {
-        self.check_leader().await?;
-        self.sources.accept(call.name()).await.map_err(decision_error)
+    /// Lets a source remove and replace the files that it has not seen. If it is not configured, all of its files go to
+    /// the trash. That happens in the background, within 5 minutes or not at all.
+    async fn accept(self, call: Call, (): ()) -> Outcome<()> {
+        self.decide(call.name().to_owned(), SourceChange::Accept).await
     }
 
-    async fn keep(self, call: Call, (): ()) -> Result<(), FileError> {
+    /// Turns the files of a source that is not configured into manually added ones.
+    async fn keep(self, call: Call, (): ()) -> Outcome<()> {
+        self.decide(call.name().to_owned(), SourceChange::Forget).await
+    }
+
+    async fn decide(&self, source: String, change: SourceChange) -> Outcome<()> {
         self.check_leader().await?;
-        self.sources.keep(call.name()).await.map_err(decision_error)
+        let has_files = |state: &TftpState| state.sourced().any(|(.., of)| of == source);
+        match self.sources.is_configured(&source) {
+            true if change == SourceChange::Forget => Err(conflict(
+                "this source is configured: to keep the group's files, copy them into it with `files export`",
+            )),
+            false if !self.replica.local(has_files) => Err(conflict(
+                "there is no such source: `files ls` shows the source of each file",
+            )),
+            _ => {
+                let decided = self.replica.propose(Command::Source { source, change }).await;
+                decided.map(drop).map_err(propose_error)
+            }
+        }
     }
 
     /// A follower may have other sources, so it must not respond on its own.
-    async fn check_leader(&self) -> Result<(), FileError> {
+    async fn check_leader(&self) -> Outcome<()> {
         self.check_own()?;
         self.read(false, |_| ()).await
     }
@@ -87,15 +104,7 @@ impl Adapter {
 
 fn ids(selection: TrashSelection) -> Outcome<Vec<u64>> {
     if selection.ids.len() > VERSIONS_MAX {
-        let error = format!("a request may have at most {VERSIONS_MAX} IDs");
-        return Err(ErrorResponse::new(StatusCode::BAD_REQUEST, error));
+        return Err(invalid(format!("a request may have at most {VERSIONS_MAX} IDs")));
     }
     Ok(selection.ids)
-}
-
-fn decision_error(error: DecisionError) -> FileError {
-    match error {
-        DecisionError::Propose(error) => propose_error(error),
-        other => FileError::Inapplicable(other.to_string()),
-    }
 }

@@ -22,7 +22,7 @@ use tftp_server::boot::script::{self, Cmdline, InvalidCmdline};
 
 use crate::commands::order::Order;
 use crate::commands::profiles;
-use attached::Attached;
+use attached::{Attached, requested_name};
 use input::Input;
 use loaders::Loaders;
 use shim::SecureBoot;
@@ -99,18 +99,6 @@ pub(crate) fn cmdline(text: &str) -> Result<String, InvalidCmdline> {
 }
 
 impl ProfileArgs {
-    /// Whether any device is named.
-    #[must_use]
-    pub(crate) const fn has_devices(&self) -> bool {
-        !self.devices.is_empty()
-    }
-
-    /// Whether ProxyDHCP must answer all devices for the named ones to boot.
-    #[must_use]
-    pub(crate) fn needs_answer_all(&self) -> bool {
-        self.devices.iter().any(profiles::needs_answer_all)
-    }
-
     /// Reads or downloads all files. Changes nothing in a group.
     ///
     /// # Errors
@@ -131,7 +119,7 @@ impl ProfileArgs {
                     "--once needs the loader `ipxe` or `shim`, which can confirm a boot"
                 );
                 let loader = Input::open(file).await?;
-                let name = record.loader.insert(loader.name().to_owned());
+                let name = record.loader.insert(loader.name.clone());
                 attached.insert(name, loader)?;
             }
         }
@@ -173,16 +161,11 @@ impl ProfileArgs {
     ) -> anyhow::Result<Vec<Input>> {
         if let Some(script) = &self.script {
             let script = Input::open(script).await?.into_script()?;
-            let (own, stored) = (attached::requested_name(script.name()), script.stored_name());
+            let (own, stored) = (requested_name(&script.name), script.stored_name());
             // Other scripts may chain it by its own name. The server generates the profile's `boot.ipxe`.
             attached.0.remove(own);
-            let is_usable = own != PROFILE_SCRIPT && stored.ends_with(&format!("-{}", script.name()));
-            let name = if is_usable {
-                own
-            } else {
-                attached::requested_name(&stored)
-            }
-            .to_owned();
+            let is_usable = own != PROFILE_SCRIPT && stored.ends_with(&format!("-{}", script.name));
+            let name = if is_usable { own } else { requested_name(&stored) }.to_owned();
             attached.insert(&name, script)?;
             record.script = Some(name);
             return Ok(Vec::new());
@@ -199,16 +182,10 @@ impl ProfileArgs {
             return Ok(inputs);
         };
         let contents = Vec::from_iter(initrds.iter().map(Input::content));
-        let faults = initrds
-            .iter()
-            .map(|initrd| (initrd, initrd.content().initrd_fault()));
-        for (input, fault) in [(kernel, kernel.content().kernel_fault(&contents))]
-            .into_iter()
-            .chain(faults)
-        {
-            if let Some(fault) = fault {
-                bail!("{} {fault}", base::printable(input.name()));
-            }
+        let faults = [kernel.content().kernel_fault(&contents)].into_iter();
+        let faults = faults.chain(contents.iter().map(|initrd| initrd.initrd_fault()));
+        if let Some((input, Some(fault))) = inputs.iter().zip(faults).find(|(_, fault)| fault.is_some()) {
+            bail!("{} {fault}", base::printable(&input.name));
         }
         record.kernel = Some(kernel.stored_name());
         record.initrds = initrds.iter().map(Input::stored_name).collect();

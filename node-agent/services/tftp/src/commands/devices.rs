@@ -13,12 +13,12 @@ use admin_client::leader::Leader;
 use base::printable;
 use cli::target::Target;
 use cli::{listing, output, table};
-use operator_api::admin::boot::{BootDevice, Selection};
-use operator_api::admin::devices::{DEVICES_MAX, DeviceRequest, DeviceRequests, Devices, DevicesQuery};
-use operator_api::config::ServiceKind;
-pub(crate) use records::{
-    Editor, check_known, edits, list, note_unchanged, warn_of_problem, warn_of_waiting,
+use operator_api::admin::boot::Selection;
+use operator_api::admin::devices::{
+    DEVICES_MAX, DeviceRequest, DeviceRequests, Devices, DevicesQuery, MissedName,
 };
+use operator_api::config::ServiceKind;
+pub(crate) use records::{apply, check_known, edits, list, note_unchanged, warn_of_problem, warn_of_waiting};
 use tftp_server::boot::Mac;
 use tftp_server::boot::inventory::DeviceName;
 
@@ -68,31 +68,11 @@ async fn of_record(source: &Leader, query: &DevicesQuery) -> anyhow::Result<Vec<
     if !matches!(name.parse(), Ok(DeviceName::Given(_))) {
         return Ok(found);
     }
-    let record = source.ask(|client, _| async move {
-        match client.boot_device(name).await {
-            Err(error) if error.is_not_found() => Ok(BootDevice::default()),
-            record => record,
-        }
-    });
-    let BootDevice {
-        identifiers, learned, ..
-    } = record.await?;
-    for matching in identifiers
-        .into_iter()
-        .chain(learned)
-        .filter(|own| Mac::parse(own).is_some())
-    {
-        found.extend(
-            fetch(
-                source,
-                &DevicesQuery {
-                    matching,
-                    limit: query.limit,
-                },
-            )
-            .await?
-            .devices,
-        );
+    let record = records::find(source, name).await?.unwrap_or_default();
+    let identifiers = record.identifiers.into_iter().chain(record.learned);
+    for matching in identifiers.filter(|own| Mac::parse(own).is_some()) {
+        let limit = query.limit;
+        found.extend(fetch(source, &DevicesQuery { matching, limit }).await?.devices);
     }
     Ok(found)
 }
@@ -110,23 +90,17 @@ async fn stages(source: &Leader, shown: &Devices) -> anyhow::Result<String> {
     let macs = Vec::from_iter(shown.devices.iter().filter_map(|device| device.mac.as_ref()));
     let mut recent = list(source, Selection::Recent).await?;
     recent.retain(|device| {
-        let mut identifiers = device
-            .identifiers
-            .iter()
-            .chain(&device.learned)
-            .chain([&device.name]);
-        identifiers.any(|identifier| macs.contains(&identifier))
+        let identifiers = device.identifiers.iter().chain(&device.learned);
+        identifiers.chain([&device.name]).any(|own| macs.contains(&own))
     });
-    Ok(if recent.is_empty() {
-        String::new()
-    } else {
-        format!("\n{}", commands::stages(&recent))
-    })
+    match recent.is_empty() {
+        true => Ok(String::new()),
+        false => Ok(format!("\n{}", commands::stages(&recent))),
+    }
 }
 
 fn time(unix_ms: u64) -> String {
-    let time = jiff::Timestamp::from_millisecond(i64::try_from(unix_ms).unwrap_or_default());
-    time.unwrap_or_default().strftime("%m-%d %H:%M:%S").to_string()
+    super::timestamp(unix_ms).strftime("%m-%d %H:%M:%S").to_string()
 }
 
 fn render(devices: &Devices, shows_missed: bool) -> String {
@@ -146,18 +120,15 @@ fn render(devices: &Devices, shows_missed: bool) -> String {
         ));
     }
     if shows_missed && !devices.missed.is_empty() {
-        let rows = devices.missed.iter();
-        let rows = rows.map(|row| {
+        let row = |own: &MissedName| {
             [
-                row.name.clone(),
-                row.requests.to_string(),
-                row.devices.to_string(),
+                own.name.clone(),
+                own.requests.to_string(),
+                own.devices.to_string(),
             ]
-        });
-        parts.push(table::render(
-            ["MISSED NAME", "REQUESTS", "DEVICES"],
-            &Vec::from_iter(rows),
-        ));
+        };
+        let rows = Vec::from_iter(devices.missed.iter().map(row));
+        parts.push(table::render(["MISSED NAME", "REQUESTS", "DEVICES"], &rows));
     }
     parts.join("\n")
 }

@@ -14,22 +14,24 @@ use std::io::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError};
 use anyhow::{Context, ensure};
 use base::atomic::{FileMode, Fsync, StagedFile};
 use base::{printable, progress};
-use clap::builder::{NonEmptyStringValueParser, OsStringValueParser, TypedValueParser};
-use cli::change::Changes;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+
 use cli::target::Target;
 use cli::{listing, output, table};
 use futures::{StreamExt, TryStreamExt};
-use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
+use hyper::header::{CONTENT_LENGTH, ETAG, HeaderName};
+use operator_api::admin::{Difference, FileInfo, NameQuery, StoredFile};
 use operator_api::config::ServiceKind;
 use parking_lot::Mutex;
 use tokio_util::io::ReaderStream;
+
+use crate::content::READ_BYTES;
 
 /// The arguments of `quorate-agent files`.
 #[derive(Debug, clap::Args)]
@@ -43,17 +45,7 @@ pub(crate) struct Args {
 #[derive(Debug, Clone, clap::Subcommand)]
 enum Command {
     /// Upload a file.
-    Put {
-        /// The local file.
-        file: PathBuf,
-        /// The name under which clients request it; by default the local file's name.
-        name: Option<String>,
-        /// Store a template or table even if it is faulty, or devices would lose their file.
-        #[arg(long)]
-        force: bool,
-        #[command(flatten)]
-        changes: Changes,
-    },
+    Put(changes::Put),
     /// Download a file.
     Get {
         /// The file's name in the group.
@@ -105,30 +97,9 @@ enum Command {
         user: Option<String>,
     },
     /// Move files to the trash, which keeps them for 7 days.
-    Rm {
-        /// The files' names in the group.
-        #[arg(value_name = "NAME", required_unless_present = "prefix", value_parser = any_bytes())]
-        names: Vec<String>,
-        /// Remove all files whose names have this prefix, such as `debian/`.
-        #[arg(long, conflicts_with = "names", value_parser = NonEmptyStringValueParser::new())]
-        prefix: Option<String>,
-        #[command(flatten)]
-        changes: Changes,
-    },
+    Rm(changes::Rm),
     /// Upload all files below a directory, named by their relative paths.
-    Import {
-        /// The directory.
-        #[arg(value_name = "DIR")]
-        root: PathBuf,
-        /// The directory in the group to store the files in: `debian` gives `debian/NAME`.
-        #[arg(long, default_value = "")]
-        prefix: String,
-        /// Store templates and tables even if they are faulty, or devices would lose their file.
-        #[arg(long)]
-        force: bool,
-        #[command(flatten)]
-        changes: Changes,
-    },
+    Import(changes::Import),
     /// Copy the files under a prefix from an archive into the running group, as they were at a moment. Previews by default.
     Restore(Box<restore::RestoreArgs>),
     #[command(flatten)]
@@ -137,26 +108,12 @@ enum Command {
 
 /// Runs the command against the leader.
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let leader = args.target.leader(ServiceKind::Tftp)?;
-    let mut out = output::stdout();
+    let leader = &args.target.leader(ServiceKind::Tftp)?;
     match args.command {
-        Command::Put {
-            file,
-            name,
-            force,
-            changes,
-        } => {
-            let name = name.map_or_else(|| own_name(&file), Ok)?;
-            changes::put(&leader, (&file, &name), force, &changes).await?;
-            return changes.finish();
-        }
-        Command::Get { name, output, id } => get_version(&leader, (&name, id), output.as_deref()).await?,
-        Command::Ls { prefix, json } => out.write_all(list(&leader, &prefix, json).await?.as_bytes())?,
-        Command::Export { target, prefix } => {
-            let exported = export::export(&leader, &target, &prefix).await?;
-            writeln!(out, "{} files, {} bytes", exported.files, exported.bytes)?;
-            exported.check()?;
-        }
+        Command::Put(put) => return put.run(leader).await,
+        Command::Get { name, output, id } => get_version(leader, (&name, id), output.as_deref()).await?,
+        Command::Ls { prefix, json } => list(leader, &prefix, json).await?,
+        Command::Export { target, prefix } => export::export(leader, &target, &prefix).await?,
         Command::Explain {
             name,
             from,
@@ -173,27 +130,12 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
                 user_agent,
                 user,
             };
-            explain(&leader, &asked, &mut out).await?;
+            explain(leader, &asked).await?;
         }
-        Command::Rm {
-            names,
-            prefix,
-            changes,
-        } => {
-            changes::rm(&leader, (&names, prefix.as_deref()), &changes).await?;
-            return changes.finish();
-        }
-        Command::Import {
-            root,
-            prefix,
-            force,
-            changes,
-        } => {
-            changes::import(&leader, (&root, &prefix), force, &changes).await?;
-            return changes.finish();
-        }
-        Command::Restore(copy) => return restore::run(&leader, &copy).await,
-        Command::Trash(command) => return trash::run(&leader, command).await,
+        Command::Rm(rm) => return rm.run(leader).await,
+        Command::Import(import) => return import.run(leader).await,
+        Command::Restore(copy) => return restore::run(leader, &copy).await,
+        Command::Trash(command) => return trash::run(leader, command).await,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -204,13 +146,11 @@ async fn get_version(
     (name, id): (&str, Option<u64>),
     output: Option<&Path>,
 ) -> anyhow::Result<()> {
-    let (earlier, mode) = match id {
-        Some(id) => (
-            Some(trash::content_of(leader, name, id).await?),
-            FileMode::OwnerOnly,
-        ),
-        None => (None, FileMode::Default),
-    };
+    let (mut earlier, mut mode) = (None, FileMode::Default);
+    if let Some(id) = id {
+        earlier = Some(trash::content_of(leader, name, id).await?);
+        mode = FileMode::OwnerOnly;
+    }
     let wanted = (name, earlier.as_deref());
     match output {
         Some(file) => download(leader, wanted, (file, mode)).await,
@@ -219,26 +159,21 @@ async fn get_version(
 }
 
 /// Prints how the leader resolves a name, and the rendered file. Fails if the client gets no file.
-async fn explain(leader: &Leader, asked: &NameQuery, out: &mut impl Write) -> anyhow::Result<()> {
-    let explained = leader.ask(|client, _| async move { client.explain_request(asked).await });
-    let NamePreview {
-        explained: NameExplained { steps, file },
-        rendered,
-    } = explained.await?;
-    for step in steps {
+async fn explain(leader: &Leader, asked: &NameQuery) -> anyhow::Result<()> {
+    let preview = leader.ask(|client, _| async move { client.explain_request(asked).await });
+    let (preview, mut out) = (preview.await?, output::stdout());
+    for step in preview.explained.steps {
         writeln!(out, "{}", printable(&step))?;
     }
-    let Some(file) = file else {
-        anyhow::bail!("the client {} gets no file for this request", asked.from);
+    let (from, rendered) = (asked.from, preview.rendered);
+    let Some(file) = preview.explained.file else {
+        anyhow::bail!("the client {from} gets no file for this request");
     };
     let how = if rendered.is_some() { ", rendered as:" } else { "" };
-    writeln!(out, "{} gets {}{how}", asked.from, printable(&file))?;
+    writeln!(out, "{from} gets {}{how}", printable(&file))?;
     for line in rendered.iter().flat_map(|text| text.lines()) {
-        writeln!(
-            out,
-            "{}",
-            Vec::from_iter(line.split('\t').map(printable)).join("\t")
-        )?;
+        let cells = Vec::from_iter(line.split('\t').map(printable));
+        writeln!(out, "{}", cells.join("\t"))?;
     }
     Ok(())
 }
@@ -257,30 +192,25 @@ pub(crate) async fn with_prefix(leader: &Leader, prefix: &str) -> anyhow::Result
     Ok(files)
 }
 
-/// Returns the output of `files ls`.
-async fn list(leader: &Leader, prefix: &str, json: bool) -> anyhow::Result<String> {
+async fn list(leader: &Leader, prefix: &str, json: bool) -> anyhow::Result<()> {
     let leader = &listing::source(leader, ServiceKind::Tftp).await?;
     let files = with_prefix(leader, prefix).await?;
-    Ok(if json {
-        listing::json(&files, leader.is_stale())?
-    } else {
-        render(&files)
-    })
+    let text = match json {
+        true => listing::json(&files, leader.is_stale())?,
+        false => render(&files),
+    };
+    Ok(output::stdout().write_all(text.as_bytes())?)
 }
 
-/// Uploads `file` as `name`. `source` is the sync source (such as the `--tftp-root` directory) that will own the file;
-/// `None` for a manual upload.
-pub(crate) async fn put(
-    leader: &Leader,
-    file: &Path,
-    name: &str,
-    source: Option<&'static str>,
-) -> anyhow::Result<FileInfo> {
-    Ok(store(leader, file, name, (source, false, None)).await?.file)
+/// The change of a file's SHA-256, if it is one.
+pub(crate) fn difference(name: &str, from: Option<&str>, to: Option<&str>) -> Option<Difference> {
+    let [from, to] = [from, to].map(|sha256| sha256.map(str::to_owned));
+    (from != to).then(|| Difference::new(&format!("file {name}"), "sha256", from, to))
 }
 
-/// Like [`put`], and also returns the group's warnings. `terms` are the source, and whether the put is forced.
-async fn store(
+/// Uploads `file` as `name`. `terms` are the sync source that will own the file, whether the put is forced, and the
+/// address that has once uploaded the file.
+pub(crate) async fn store(
     leader: &Leader,
     file: &Path,
     name: &str,
@@ -297,7 +227,7 @@ async fn store(
         let invalid = |error: std::io::Error| ClientError::Invalid(format!("{}: {error}", reading()));
         let opened = tokio::fs::File::open(file).await.map_err(invalid)?;
         let length = opened.metadata().await.map_err(invalid)?.len();
-        let bytes = ReaderStream::with_capacity(opened, CHUNK_BYTES)
+        let bytes = ReaderStream::with_capacity(opened, READ_BYTES)
             .inspect_ok(|chunk| progress::advance(chunk.len()));
         tokio::select! {
             stored = client.store_file(name, terms, length, bytes) => stored,
@@ -351,11 +281,8 @@ pub(crate) async fn download(
     let writing = || format!("writing {}", file.display());
     // Devices and pipes are written directly, because they cannot be replaced. A regular file is replaced atomically.
     if fs::metadata(file).is_ok_and(|metadata| !metadata.is_file()) {
-        let device = fs::OpenOptions::new()
-            .write(true)
-            .open(file)
-            .with_context(writing)?;
-        return get(leader, wanted, Box::new(device)).await;
+        let device = fs::OpenOptions::new().write(true).open(file);
+        return get(leader, wanted, Box::new(device.with_context(writing)?)).await;
     }
     // The file's own name may leave no room for an extension.
     let temporary = file.with_file_name(format!(".quorate-{}.part", std::process::id()));
@@ -379,15 +306,12 @@ async fn get(
     (name, sha256): (&str, Option<&str>),
     out: Box<dyn Write + Send>,
 ) -> anyhow::Result<()> {
-    let download = Arc::new(Mutex::new(DownloadState {
+    let download = &Mutex::new(DownloadState {
         out,
         written: 0,
         tag: None,
-    }));
-    let outcome = leader.ask(|client, _| {
-        let download = Arc::clone(&download);
-        async move { receive(&client, (name, sha256), &download).await }
     });
+    let outcome = leader.ask(|client, _| async move { receive(&client, (name, sha256), download).await });
     outcome.await.with_context(|| format!("reading {name}"))
 }
 
@@ -400,18 +324,10 @@ async fn receive(
         Some(sha256) => client.content(sha256).await?,
         None => client.get_file(name).await?,
     };
-    let tag = response
-        .headers()
-        .get(hyper::header::ETAG)
-        .and_then(|tag| tag.to_str().ok())
-        .map(str::to_owned);
-    let mut skip = download.lock().resume(tag)?;
-    let length = response.headers().get(hyper::header::CONTENT_LENGTH);
-    progress::expect(
-        length
-            .and_then(|length| length.to_str().ok()?.parse().ok())
-            .unwrap_or(0),
-    );
+    let header = |name: HeaderName| response.headers().get(name)?.to_str().ok();
+    let mut skip = download.lock().resume(header(ETAG).map(str::to_owned))?;
+    let length = header(CONTENT_LENGTH).and_then(|length| length.parse().ok());
+    progress::expect(length.unwrap_or(0));
     let address = client.address();
     let mut chunks = response.chunks();
     while let Some(chunk) = chunks.next().await {
@@ -453,22 +369,14 @@ fn cannot_write(error: std::io::Error) -> ClientError {
     ClientError::Invalid(format!("the output cannot be written: {error}"))
 }
 
-fn own_name(file: &Path) -> anyhow::Result<String> {
-    let name = file.file_name().and_then(|name| name.to_str());
-    name.map(str::to_owned)
-        .with_context(|| format!("{} has no usable file name: give one as NAME", file.display()))
-}
-
 fn render(files: &[FileInfo]) -> String {
     let rows = files.iter().map(|file| {
-        let time =
-            jiff::Timestamp::from_millisecond(i64::try_from(file.modified_unix_ms).unwrap_or_default());
         [
             file.path.clone(),
             file.size.to_string(),
             file.version.to_string(),
             file.sha256.chars().take(DIGEST_CHARS).collect(),
-            format!("{:.0}", time.unwrap_or_default()),
+            format!("{:.0}", super::timestamp(file.modified_unix_ms)),
             file.uploader
                 .map_or_else(|| "-".to_owned(), |address| address.to_string()),
             file.source.clone().unwrap_or_else(|| "-".to_owned()),
@@ -479,9 +387,6 @@ fn render(files: &[FileInfo]) -> String {
         &Vec::from_iter(rows),
     )
 }
-
-/// Buffer size for reading a local file.
-const CHUNK_BYTES: usize = 256 << 10;
 
 /// Characters of a digest that the table shows. The JSON has all of them.
 const DIGEST_CHARS: usize = 16;

@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 use tftp_server::boot::inventory::DeviceName;
 use tftp_server::boot::{self, Device, ProfileName};
 
-use crate::commands::devices::{self, Editor};
 use crate::commands::order::Order;
+use crate::commands::{devices, files};
 
 /// The arguments of `quorate-agent profiles`.
 #[derive(Debug, clap::Args)]
@@ -115,7 +115,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         Command::Unassign { devices, changes } => {
             let edits = devices::edits(&devices, DeviceAction::Unassign);
-            let edited = Editor::new(&leader, &changes).apply(&edits).await?;
+            let edited = devices::apply(&leader, &edits, &changes).await?;
             devices::note_unchanged(&edited, "has no assignment")?;
             return changes.finish();
         }
@@ -132,10 +132,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 async fn remove(leader: &Leader, name: &str, changes: &Changes) -> anyhow::Result<ExitCode> {
     let directory = format!("{}{name}/", boot::PROFILES);
     // A profile that was refused has left files, but no record.
-    if crate::commands::files::with_prefix(leader, &directory)
-        .await?
-        .is_empty()
-    {
+    if files::with_prefix(leader, &directory).await?.is_empty() {
         let stored = leader
             .ask(|client, _| async move { client.boot_profiles().await })
             .await?;
@@ -144,13 +141,8 @@ async fn remove(leader: &Leader, name: &str, changes: &Changes) -> anyhow::Resul
             return changes.finish();
         }
     }
-    changes.note([Difference::new(
-        &format!("profile {name}"),
-        "name",
-        Some(name.to_owned()),
-        None,
-    )]);
-    if !changes.check {
+    let removal = Difference::new(&format!("profile {name}"), "name", Some(name.to_owned()), None);
+    if changes.are_due([removal]) {
         leader
             .ask(|client, _| async move { client.remove_boot_profile(name).await })
             .await?;
@@ -170,7 +162,7 @@ pub(crate) async fn assign(
         confirm_every_boot(leader, profile).await?;
     }
     let edits = Vec::from_iter(devices.iter().map(|device| order.edit(profile, device)));
-    let edited = Editor::new(leader, changes).apply(&edits).await?;
+    let edited = devices::apply(leader, &edits, changes).await?;
     for repeated in edited.iter().filter(|edited| edited.assigned.is_none()) {
         let (name, last) = (base::printable(&repeated.name), repeated.installation);
         writeln!(
@@ -234,34 +226,19 @@ async fn list(leader: &Leader, is_json: bool) -> anyhow::Result<String> {
     let mut records = devices::list(leader, Selection::All).await?;
     records.retain(|device| device.assignment.is_some());
     if is_json {
-        let scripts = stored
-            .scripts
-            .keys()
-            .map(|device| json!({"device": device, "profile": null, "once": false}));
+        let script = |device| json!({"device": device, "profile": null, "once": false});
+        let scripts = stored.scripts.keys().map(script);
         let devices = Vec::from_iter(records.iter().flat_map(device_json).chain(scripts));
-        return Ok(listing::json(
-            &json!({"profiles": stored.profiles, "devices": devices}),
-            leader.is_stale(),
-        )?);
+        let listed = json!({"profiles": stored.profiles, "devices": devices});
+        return Ok(listing::json(&listed, leader.is_stale())?);
     }
     devices::warn_of_waiting(&records)?;
-    let profiles = stored
-        .profiles
-        .into_iter()
-        .map(|profile| [profile.name, profile.bytes.to_string()]);
-    let scripts = stored
-        .scripts
-        .into_iter()
-        .map(|(device, path)| [device, format!("the script {path}")]);
-    let devices = records
-        .iter()
-        .map(|device| [device.name.clone(), device.boots()])
-        .chain(scripts);
-    Ok(format!(
-        "{}\n{}",
-        table::render(["PROFILE", "BYTES"], &Vec::from_iter(profiles)),
-        table::render(["DEVICE", "BOOTS"], &Vec::from_iter(devices))
-    ))
+    let profiles = stored.profiles.into_iter();
+    let profiles = Vec::from_iter(profiles.map(|own| [own.name, own.bytes.to_string()]));
+    let mut devices = Vec::from_iter(records.iter().map(|own| [own.name.clone(), own.boots()]));
+    let scripts = stored.scripts.into_iter();
+    devices.extend(scripts.map(|(device, path)| [device, format!("the script {path}")]));
+    Ok(table::render(["PROFILE", "BYTES"], &profiles) + "\n" + &table::render(["DEVICE", "BOOTS"], &devices))
 }
 
 /// One object for each identifier. `profile` is what the next boot gets, as `profiles assign` takes it.
@@ -275,15 +252,11 @@ fn device_json(device: &BootDevice) -> impl Iterator<Item = Value> {
     identifiers.map(move |identifier| json!({"device": identifier, "profile": profile, "once": once}))
 }
 
-fn render(
-    name: &str,
-    Marked {
-        profile, installs, ..
-    }: &Marked<BootProfile>,
-) -> String {
+fn render(name: &str, marked: &Marked<BootProfile>) -> String {
+    let profile = &marked.profile;
     let row = |field: &str, value: &str| [field.to_owned(), value.to_owned()];
     let mut rows = vec![row("loader", profile.loader.as_deref().unwrap_or("ipxe"))];
-    rows.extend(installs.then(|| row("installs", "yes")));
+    rows.extend(marked.installs.then(|| row("installs", "yes")));
     rows.extend(profile.script.iter().map(|script| row("script", script)));
     rows.extend(profile.kernel.iter().map(|kernel| row("kernel", kernel)));
     rows.extend(profile.initrds.iter().map(|initrd| row("initrd", initrd)));

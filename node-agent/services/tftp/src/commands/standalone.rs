@@ -22,6 +22,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::commands::boot::{Profile, ProfileArgs};
+use crate::commands::profiles::{WHY_ANSWER_ALL, needs_answer_all};
 
 /// How often the member is asked for new requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -62,14 +63,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         !args.changes.check && args.profile.order.wait_for_end.is_none(),
         "--check and --wait-for-end need a group, and this machine has none"
     );
+    let devices = &args.profile.devices;
+    ensure!(!devices.is_empty(), "name the machines to boot with --device");
     ensure!(
-        args.profile.has_devices(),
-        "name the machines to boot with --device"
-    );
-    ensure!(
-        args.answer_all || !args.profile.needs_answer_all(),
-        "{}: add --answer-all",
-        crate::commands::profiles::WHY_ANSWER_ALL
+        args.answer_all || !devices.iter().any(needs_answer_all),
+        "{WHY_ANSWER_ALL}: add --answer-all"
     );
     let profile = args.profile.prepare().await?;
     let mut signals = Signals::catch()?;
@@ -105,15 +103,10 @@ fn member(directory: &Path, listen: Option<Ipv4Addr>, answer_all: bool) -> anyho
         args: cli::local::Args,
     }
     let options = directory.join("boot-options.json");
-    std::fs::write(
-        &options,
-        json!({"proxyDhcp": {"answerAll": answer_all}}).to_string(),
-    )
-    .with_context(|| format!("writing {}", options.display()))?;
-    let listen = SocketAddr::from((
-        listen.unwrap_or(Ipv4Addr::UNSPECIFIED),
-        ServiceKind::Tftp.service_port(),
-    ));
+    let text = json!({"proxyDhcp": {"answerAll": answer_all}}).to_string();
+    std::fs::write(&options, text).with_context(|| format!("writing {}", options.display()))?;
+    let address = listen.unwrap_or(Ipv4Addr::UNSPECIFIED);
+    let listen = SocketAddr::from((address, ServiceKind::Tftp.service_port()));
     let words = format!("local tftp --replicas 1 --tftp-listen {listen} --tftp-options");
     Ok(Local::try_parse_from(words.split(' ').map(Path::new).chain([&*options]))?.args)
 }

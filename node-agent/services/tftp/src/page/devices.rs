@@ -10,7 +10,7 @@ use operator_api::admin::devices::{Devices, DevicesQuery};
 use serde_json::{Value, json};
 
 use crate::admin::Adapter;
-use crate::routes::devices::{DeviceHistory, read};
+
 use member::page::{Now, Parts, Text, ago, write_table};
 
 /// The number of devices whose stage the page shows. `quorate-agent devices ls` shows all.
@@ -21,15 +21,15 @@ const DEVICES_SHOWN: usize = 20;
 const REQUESTS_SHOWN: usize = 10;
 
 /// Returns the function that renders the tables.
-pub(crate) fn parts(admin: Adapter, history: DeviceHistory) -> PageParts {
+pub(crate) fn parts(admin: Adapter) -> PageParts {
     Arc::new(move || {
-        let (admin, history) = (admin.clone(), history.clone());
+        let admin = admin.clone();
         Box::pin(async move {
             let query = DevicesQuery {
                 limit: Some(DEVICES_SHOWN),
                 ..DevicesQuery::default()
             };
-            let devices = read(history, query).await.ok();
+            let devices = admin.clone().history(query).await.ok();
             let boots = admin.overview(BOOTS_SHOWN).await.unwrap_or_default();
             let (mut parts, now) = (Parts::default(), Now::read());
             // Writing to a String cannot fail.

@@ -11,35 +11,30 @@ use member::admin::body::{drain, timed};
 use member::admin::{Call, ErrorResponse, Outcome};
 use operator_api::admin::StoredBatch;
 
-use crate::routes::error::FileError;
-use crate::routes::query::source;
+use crate::routes::error::invalid;
 
 /// Maximum size of an archive, which is held in memory. Each file takes at least 512 bytes of it.
 const ARCHIVE_BYTES_MAX: usize = 4 << 20;
 
 pub(super) async fn put_all(store: super::Store, call: Call, body: Body) -> Outcome<Response> {
     let broken = |error: io::Error| {
-        FileError::BodyBroken(format!(
-            "the tar archive cannot be read: {}",
-            base::printable(&error.to_string())
-        ))
+        let why = base::printable(&error.to_string());
+        invalid(format!("the tar archive cannot be read: {why}"))
     };
     let (mut body, mut archive) = (timed(body), Vec::new());
     while let Some(chunk) = body.try_next().await.map_err(broken)? {
         archive.extend_from_slice(&chunk);
         if archive.len() > ARCHIVE_BYTES_MAX {
             drain(body).await;
-            return Err(ErrorResponse::new(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                "an archive may have at most 4 MiB",
-            ));
+            let why = "an archive may have at most 4 MiB";
+            return Err(ErrorResponse::new(StatusCode::PAYLOAD_TOO_LARGE, why));
         }
     }
     let files = unpack(&archive).map_err(broken)?;
     for (name, _) in &files {
         call.audit_file(&format!("POST /v1/files: {name}"));
     }
-    let warnings = store.put_all(files, source(&call)?).await?;
+    let warnings = store.put_all(files, call.query()?).await?;
     Ok(match warnings.is_empty() {
         true => StatusCode::NO_CONTENT.into_response(),
         false => axum::Json(StoredBatch { warnings }).into_response(),
@@ -55,10 +50,8 @@ fn unpack(archive: &[u8]) -> io::Result<Vec<(String, Bytes)>> {
     let mut files = Vec::new();
     for entry in tar::Archive::new(archive).entries()? {
         let (mut entry, mut bytes) = (entry?, Vec::new());
-        let (name, kind) = (
-            base::bytes::escape(&entry.path_bytes()).into_owned(),
-            entry.header().entry_type(),
-        );
+        let name = base::bytes::escape(&entry.path_bytes()).into_owned();
+        let kind = entry.header().entry_type();
         if kind.is_dir() || kind.is_pax_global_extensions() {
             continue;
         }

@@ -2,33 +2,18 @@
 
 use std::net::IpAddr;
 
-use member::admin::{Call, Outcome};
 use operator_api::config::LOCAL_ROOT;
 use serde::Deserialize;
 
-/// On whose behalf a file is stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Author {
-    /// An administrator.
-    Admin {
-        /// Whether to store a template or table that the group would refuse.
-        is_forced: bool,
-        /// The address that once uploaded the file, and that stays its only reader.
-        sender: Option<IpAddr>,
-    },
-    /// The sync source with this name.
-    Source(&'static str),
-}
-
-/// The query of a put or a delete: `?source=` names the file source that makes the change.
-#[derive(Debug, Default, Deserialize)]
-struct Parameters {
-    /// The sync source that makes the change; `None` for an administrator's manual request.
+/// The query of a put or a delete.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Author {
     source: Option<Source>,
-    /// See [`Author::Admin`].
+    /// Whether to store an administrator's template or table that the group would refuse.
     #[serde(default)]
-    force: bool,
-    sender: Option<IpAddr>,
+    pub(crate) force: bool,
+    /// The address that once uploaded an administrator's file, and that stays its only reader.
+    pub(crate) sender: Option<IpAddr>,
 }
 
 /// The sync sources (directories that files are imported from) that upload through this API. Sources in the member's
@@ -39,24 +24,9 @@ enum Source {
     LocalRoot,
 }
 
-pub(super) fn author(call: &Call) -> Outcome<Author> {
-    let Parameters {
-        source,
-        force,
-        sender,
-    } = call.query()?;
-    Ok(match source {
-        Some(Source::LocalRoot) => Author::Source(LOCAL_ROOT),
-        None => Author::Admin {
-            is_forced: force,
-            sender,
-        },
-    })
-}
-
-pub(super) fn source(call: &Call) -> Outcome<Option<&'static str>> {
-    Ok(match author(call)? {
-        Author::Source(source) => Some(source),
-        Author::Admin { .. } => None,
-    })
+impl Author {
+    /// The sync source that makes the change; `None` for an administrator.
+    pub(crate) fn source(&self) -> Option<&'static str> {
+        self.source.map(|Source::LocalRoot| LOCAL_ROOT)
+    }
 }

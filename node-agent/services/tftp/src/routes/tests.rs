@@ -6,11 +6,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::Router;
 use axum::http::{HeaderMap, Request};
 use futures::TryStreamExt;
+use member::admin::ErrorResponse;
 use member::admin::fake::{Setup, TOKEN};
-use operator_api::admin::NameExplained;
+
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
+use super::error::{conflict, invalid, no_file};
 use super::*;
 
 /// A store for one file, in memory. When it is not the leader's, it names node 2 as the leader.
@@ -22,12 +24,12 @@ struct OneFile {
 }
 
 impl OneFile {
-    fn check(&self, path: &str) -> Result<(), FileError> {
+    fn check(&self, path: &str) -> Outcome<()> {
         if !self.leads {
-            return Err(FileError::NotLeader { leader: Some(2) });
+            return Err(ErrorResponse::NotLeader(Some(2)));
         }
         if path.contains("..") {
-            return Err(FileError::InvalidPath(format!("`{path}` leaves the store")));
+            return Err(invalid(format!("`{path}` leaves the store")));
         }
         Ok(())
     }
@@ -46,82 +48,50 @@ fn info(path: &str, size: u64) -> FileInfo {
     }
 }
 
+#[async_trait]
 impl FileStore for OneFile {
-    fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
-        let page = Vec::from_iter(after.is_none().then(|| info("boot/a b", 3)));
-        Box::pin(async { self.check("").map(|()| page) })
+    async fn list(&self, after: Option<String>) -> Outcome<Vec<FileInfo>> {
+        self.check("")?;
+        Ok(Vec::from_iter(after.is_none().then(|| info("boot/a b", 3))))
     }
-    fn put(
-        &self,
-        path: String,
-        _: Author,
-        length: Option<u64>,
-        body: ByteStream,
-    ) -> BoxFuture<'_, Result<StoredFile, FileError>> {
-        Box::pin(async move {
-            self.check(&path)?;
-            let chunks: Vec<Bytes> = body
-                .try_collect()
-                .await
-                .map_err(|error| FileError::BodyBroken(error.to_string()))?;
-            let content = Bytes::from(chunks.concat());
-            let size = u64::try_from(content.len()).unwrap();
-            assert!(length.is_none_or(|length| length == size));
-            *self.content.lock().unwrap() = Some(content);
-            let (file, warnings) = (info(&path, size), Vec::new());
-            Ok(StoredFile { file, warnings })
-        })
+    async fn put(&self, path: &str, _: Author, length: Option<u64>, body: ByteStream) -> Outcome<StoredFile> {
+        self.check(path)?;
+        let chunks: Vec<Bytes> = body.try_collect().await.map_err(invalid)?;
+        let content = Bytes::from(chunks.concat());
+        let size = u64::try_from(content.len()).unwrap();
+        assert!(length.is_none_or(|length| length == size));
+        *self.content.lock().unwrap() = Some(content);
+        let (file, warnings) = (info(path, size), Vec::new());
+        Ok(StoredFile { file, warnings })
     }
-    fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>> {
-        Box::pin(async move {
-            self.check(&path)?;
-            let content = self
-                .content
-                .lock()
-                .unwrap()
-                .clone()
-                .ok_or(FileError::NotFound(path.clone()))?;
-            let size = u64::try_from(content.len()).unwrap();
-            let mut breaks = self.breaks.lock().unwrap();
-            if *breaks > 0 {
-                *breaks -= 1;
-                let chunks = [
-                    Ok(content.slice(..content.len() / 2)),
-                    Err(io::Error::other("broken")),
-                ];
-                return Ok((info(&path, size), stream::iter(chunks).boxed()));
-            }
-            Ok((info(&path, size), stream::iter([Ok(content)]).boxed()))
-        })
+    async fn put_all(&self, _: Batch, _: Author) -> Outcome<Vec<String>> {
+        Err(conflict("store the files one by one"))
     }
-    fn explain(&self, asked: NameQuery) -> BoxFuture<'_, NamePreview> {
-        Box::pin(std::future::ready(NamePreview {
-            explained: NameExplained {
-                steps: vec![format!("{} asks for `{}`", asked.from, asked.name)],
-                file: None,
-            },
-            rendered: None,
-        }))
+    async fn get(&self, path: &str) -> Outcome<(FileInfo, ByteStream)> {
+        self.check(path)?;
+        let content = self.content.lock().unwrap().clone().ok_or(no_file(path))?;
+        let size = u64::try_from(content.len()).unwrap();
+        let mut breaks = self.breaks.lock().unwrap();
+        if *breaks > 0 {
+            *breaks -= 1;
+            let chunks = [
+                Ok(content.slice(..content.len() / 2)),
+                Err(io::Error::other("broken")),
+            ];
+            return Ok((info(path, size), stream::iter(chunks).boxed()));
+        }
+        Ok((info(path, size), stream::iter([Ok(content)]).boxed()))
     }
-    fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>> {
-        Box::pin(async move {
-            let (info, bytes) = self.get("boot/a b".to_owned()).await?;
-            match info.sha256 == sha256 {
-                true => Ok((info.size, bytes)),
-                false => Err(FileError::NotFound(sha256)),
-            }
-        })
+    async fn content(&self, sha256: &str) -> Outcome<(u64, ByteStream)> {
+        let (info, bytes) = self.get("boot/a b").await?;
+        match info.sha256 == sha256 {
+            true => Ok((info.size, bytes)),
+            false => Err(no_file(sha256)),
+        }
     }
-    fn remove(&self, path: String, _: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>> {
-        Box::pin(async move {
-            self.check(&path)?;
-            self.content
-                .lock()
-                .unwrap()
-                .take()
-                .map(drop)
-                .ok_or(FileError::NotFound(path))
-        })
+    async fn remove(&self, path: &str, _: Author) -> Outcome<()> {
+        self.check(path)?;
+        self.content.lock().unwrap().take().map(drop).ok_or(no_file(path))
     }
 }
 

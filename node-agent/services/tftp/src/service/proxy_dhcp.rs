@@ -7,30 +7,19 @@ use member::config::Effective;
 use member::service::Started;
 use operator_api::MemberConfig;
 use operator_api::config::ServiceSettings;
-use replication::Replica;
-use tftp_core::state::TftpState;
+
 use tftp_server::dhcp::{ProxyDhcp, ProxyDhcpOptions, ServerAddress};
-use tftp_server::requests::{Controls, Metrics};
+
 use tokio::sync::watch;
 
-use super::devices;
+use crate::admin::Adapter;
 
-/// Adds ProxyDHCP and the history of devices to a service that is ready to run.
-pub(super) fn beside(
-    mut started: Started,
-    (replica, controls, metrics): (Replica<TftpState>, Controls, Metrics),
-    admin: crate::admin::Adapter,
-) -> Started {
+/// Adds ProxyDHCP to a service that is ready to run.
+pub(super) fn beside(started: Started, admin: Adapter) -> Started {
     let (updates, current) = watch::channel(options(&started.config.effective().config));
-    let server = ProxyDhcp::new(replica, controls, metrics.clone()).serve(current.clone());
-    let history = devices::history(metrics, current);
-    let list = |history, _, query| crate::routes::devices::read(history, query);
-    started
-        .handlers
-        .add_method(admin_client::endpoints::DEVICES, &history, list);
+    let server = ProxyDhcp::new(admin.replica, admin.controls, admin.metrics).serve(current);
     let (served, reconfigure) = (started.serving, started.reconfigure);
     Started {
-        page_parts: Some(crate::page::parts(admin, history)),
         reconfigure: Arc::new(move |effective: &Effective| {
             reconfigure(effective)?;
             let options = options(&effective.config);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use member::config::{Effective, Reconfigure};
 use member::service::Inputs;
-use net::outbound::Proxies;
-use operator_api::config::{Deployment, FileSource, ServiceSettings, TftpSettings};
+
+use operator_api::config::{ServiceSettings, TftpSettings};
 use replication::Health;
 use tftp_server::files::{FileLimits, Files};
 use tftp_server::requests::LiveSettings;
@@ -15,7 +15,7 @@ use tftp_server::rules::{UploadRule, Uploads};
 use tokio::sync::watch;
 
 use super::naming;
-use crate::sources::{HttpFile, Source, SourceUpdates};
+use crate::sources::{Source, Sources};
 
 /// The key of the alarm about flawed options in the member's health.
 const HEALTH_PART: &str = "tftp options";
@@ -31,7 +31,7 @@ pub(super) fn of(effective: &Effective) -> anyhow::Result<&TftpSettings> {
 pub(super) fn reconfigure(
     settings: watch::Sender<Arc<LiveSettings>>,
     files: Files,
-    updates: SourceUpdates,
+    running: Sources,
     health: Health,
 ) -> Reconfigure {
     Arc::new(move |effective| {
@@ -44,7 +44,7 @@ pub(super) fn reconfigure(
         files.set_limits(file_limits(tftp));
         live.naming.restrict_caches(&files);
         settings.send_replace(Arc::new(live));
-        updates.set(sources);
+        running.set(sources);
         Ok(())
     })
 }
@@ -60,10 +60,8 @@ pub(super) fn live(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
         let rules = of(&guard)?;
         let input =
             |option, path: &Option<std::path::PathBuf>| path.as_ref().map(|path| guard.input(option, path));
-        let (map_file, users) = (
-            input("service.mapFile", &rules.map_file),
-            input("service.usersFile", &rules.users_file),
-        );
+        let map_file = input("service.mapFile", &rules.map_file);
+        let users = input("service.usersFile", &rules.users_file);
         naming = naming.with_guard(prefix, naming::naming(rules, map_file, users)?);
     }
     Ok(LiveSettings {
@@ -82,60 +80,11 @@ pub(super) const fn file_limits(tftp: &TftpSettings) -> FileLimits {
 
 /// A running member does not set `checks_ca`, so that a missing `caFile` stops only its source.
 pub(super) fn sources(effective: &Effective, checks_ca: bool) -> anyhow::Result<BTreeMap<String, Source>> {
-    let config = &effective.config;
-    // Pods mount the same volumes, and the members of `local` share one machine.
-    let shares_directories = config.deployment() != Deployment::Machine;
     let sources = of(effective)?.sources.iter().map(|configured| {
-        let name = configured.name();
-        let source = match configured {
-            FileSource::Directory {
-                directory,
-                prefix,
-                member,
-                writable,
-                ..
-            } => {
-                let source = Source::directory(directory, prefix);
-                match member {
-                    Some(member) if *writable => {
-                        source
-                            .tied_to(member)
-                            .taking_uploads(tftp_server::files::Writable {
-                                prefix: prefix.clone(),
-                                member: member.clone(),
-                                directory: (*member == config.name).then(|| directory.clone()),
-                            })
-                    }
-                    Some(member) => source.tied_to(member),
-                    None if shares_directories => source,
-                    None => source.on_each_machine(config.data_dir.join("sources").join(name)),
-                }
-            }
-            FileSource::Http {
-                url,
-                sha256,
-                path,
-                bytes_max,
-                ca_file,
-                ..
-            } => {
-                let file = HttpFile {
-                    url,
-                    sha256,
-                    path,
-                    bytes_max: bytes_max.0,
-                    ca_file: ca_file.as_deref(),
-                };
-                let proxies = Proxies::from_environment(&member::config::file::environment);
-                let open = if checks_ca {
-                    Source::http
-                } else {
-                    Source::http_unchecked
-                };
-                open(&file, proxies).with_context(|| format!("source {name}"))?
-            }
-        };
-        Ok((name.to_owned(), source))
+        let name = configured.name().to_owned();
+        let source =
+            Source::new(configured, &effective.config, checks_ca).context(format!("source {name}"))?;
+        Ok((name, source))
     });
     sources.collect()
 }

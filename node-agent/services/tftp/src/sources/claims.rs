@@ -1,11 +1,11 @@
 //! Gives a source its names that a command or client has stored, and the uploads that are written back to it.
 
 use tftp_core::path::FilePath;
-use tftp_core::state::{CLAIM_FORMAT, SourceChange, TftpState};
-use tftp_server::files::{FILES_PER_ENTRY_MAX, Files, Writable};
+use tftp_server::files::Writable;
 
 use super::held::{Hashes, Held};
 use super::plan::SourceListing;
+use super::records::Records;
 use super::write_back;
 
 /// One member's claims for one source.
@@ -17,19 +17,11 @@ pub(super) struct Claims {
     pub(super) failure: Option<String>,
 }
 
-/// The source that claims.
-pub(super) struct Claimant<'a> {
-    pub(super) name: &'a str,
-    pub(super) files: &'a Files,
-    /// The group's log format.
-    pub(super) format: u32,
-}
-
 impl Claims {
     /// Takes the names in `listing` that have no source. `is_outdated` selects those that this member's copy must not decide.
     pub(super) async fn take(
         &mut self,
-        source: &Claimant<'_>,
+        records: &Records,
         (listing, writable): (&SourceListing, Option<&Writable>),
         is_accepted: bool,
         is_outdated: impl Fn(&FilePath) -> bool,
@@ -37,23 +29,18 @@ impl Claims {
         if listing.location.is_none() {
             return false;
         }
-        let due = source.files.local(|state| {
-            let is_pending = |path| {
+        let due = records.sources.replica.local(|state| {
+            let is_pending = |path: &FilePath| {
                 state.sender(path).is_some() && writable.is_some_and(|own| own.place_of(path).is_some())
             };
-            let names = listing
-                .files
-                .keys()
-                .filter(|path| state.origin(path).is_none() && !is_pending(path));
-            let stored =
-                Hashes::from_iter(names.filter_map(|path| Some((path.clone(), state.lookup(path)?.content))));
-            let due = self
-                .decide(listing, stored, is_accepted)
-                .into_iter()
-                .filter(|path| !is_outdated(path));
+            let is_free = |path: &&FilePath| state.origin(path).is_none() && !is_pending(path);
+            let stored = |path: &FilePath| Some((path.clone(), state.lookup(path)?.content));
+            let stored = listing.files.keys().filter(is_free).filter_map(stored).collect();
+            let due = self.decide(listing, stored, is_accepted).into_iter();
+            let due = due.filter(|path| !is_outdated(path));
             Vec::from_iter(due.filter_map(|path| state.lookup(&path).map(|file| (path, file.version))))
         });
-        source.claim(&due).await
+        records.claim(&due).await
     }
 
     /// Of the `stored` files that the source also has, those that it may take now.
@@ -68,30 +55,22 @@ impl Claims {
     }
 
     /// Writes the pending uploads into the directory. Returns whether the source has got any.
-    pub(super) async fn write_back(&mut self, source: &Claimant<'_>, writable: &Writable) -> bool {
-        let Some(directory) = writable
-            .directory
-            .as_ref()
-            .filter(|_| source.format >= CLAIM_FORMAT)
-        else {
+    pub(super) async fn write_back(&mut self, records: &Records, writable: &Writable) -> bool {
+        let Some(directory) = writable.directory.as_ref().filter(|_| records.can_claim()) else {
             return false;
         };
-        let (mut written, pending) = (Vec::new(), |state: &TftpState| {
-            write_back::pending(state, writable)
-        });
+        let (files, mut written) = (&records.sources.files, Vec::new());
         self.failure = None;
-        for (path, version, place) in source.files.local(pending) {
-            match write_back::write(source.files, directory, (&path, version, place)).await {
+        for (path, version, place) in files.local(|state| write_back::pending(state, writable)) {
+            match write_back::write(files, directory, (&path, version, place)).await {
                 Ok(()) => written.push((path, version.version)),
                 Err(error) => {
-                    self.failure = Some(format!(
-                        "the upload {path} cannot be written to {}: {error:#}",
-                        directory.display()
-                    ));
+                    let to = directory.display();
+                    self.failure = Some(format!("the upload {path} cannot be written to {to}: {error:#}"));
                 }
             }
         }
-        source.claim(&written).await
+        records.claim(&written).await
     }
 
     /// Describes the names that do not follow the source; `None` if there are none.
@@ -102,24 +81,6 @@ impl Claims {
             "a command or client has stored other versions of {count} of its files, including {first}. The group keeps \
              those: copy them into the source with `files export`"
         ))
-    }
-}
-
-impl Claimant<'_> {
-    /// Returns whether anything was committed. The next sync retries the rest.
-    async fn claim(&self, files: &[(FilePath, u64)]) -> bool {
-        let mut is_changed = false;
-        for part in files
-            .chunks(FILES_PER_ENTRY_MAX)
-            .filter(|_| self.format >= CLAIM_FORMAT)
-        {
-            is_changed |= self
-                .files
-                .record(self.name, SourceChange::Claim(part.to_vec()))
-                .await
-                .is_ok();
-        }
-        is_changed
     }
 }
 

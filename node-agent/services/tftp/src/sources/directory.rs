@@ -6,23 +6,24 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
-use sha2::{Digest, Sha256};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
+
 use tftp_core::path::FilePath;
 use tftp_core::state::ContentHash;
-use tftp_server::files::{Import, ImportedFile, Skipped, import, place_below};
+use tftp_server::files::{ImportedFile, Skipped, import, place_below};
 use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
 
-use super::file::SourceFile;
+use super::Chunks;
 use super::held::Hashes;
 use super::inotify::DirectoryWatch;
 use super::plan::SourceListing;
+use crate::content::{READ_BYTES, hash_of};
 
 /// A source directory and the result of its last scan.
 pub(super) struct Directory {
@@ -148,15 +149,11 @@ impl Directory {
         self.watch = None;
         let directory = self.directory.clone();
         let started = tokio::task::spawn_blocking(move || DirectoryWatch::start(&directory)).await;
-        let watch = match started.context("watching").flatten() {
-            Ok(watch) => Some(watch),
-            Err(error) => {
-                let reason = format!("{error:#}");
-                tracing::info!(directory = %self.directory.display(), reason, "cannot watch a source directory for changes; polling it instead");
-                None
-            }
-        };
-        self.watch = Some((watch, id));
+        let watch = started.context("watching").flatten().inspect_err(|error| {
+let reason = format!("{error:#}");
+            tracing::info!(directory = %self.directory.display(), reason, "cannot watch a source directory for changes; polling it instead");
+});
+        self.watch = Some((watch.ok(), id));
     }
 
     /// Scans the directory. Only new and changed files are read and hashed. Of the `uploads`, those that are private in the
@@ -164,20 +161,11 @@ impl Directory {
     pub(super) async fn scan(&mut self, uploads: Hashes) -> SourceListing {
         self.ensure_watch().await;
         let began = Instant::now();
-        let (directory, prefix, known) = (
-            self.directory.clone(),
-            self.prefix.clone(),
-            Arc::clone(&self.found),
-        );
-        let outcome = tokio::task::spawn_blocking(move || {
-            scan(&directory, &prefix, &known)?.with_private(&directory, &prefix, uploads)
-        })
-        .await;
-        let outcome = outcome
-            .context("scanning the directory")
-            .and_then(|outcome| outcome);
+        let (directory, prefix, known) = (self.directory.clone(), self.prefix.clone(), self.found.clone());
+        let scan = move || scan(&directory, &prefix, &known)?.with_private(&directory, &prefix, uploads);
+        let outcome = tokio::task::spawn_blocking(scan).await;
         self.scan_took = began.elapsed();
-        let scan = match outcome {
+        let scan = match outcome.context("scanning the directory").flatten() {
             Ok(scan) => scan,
             Err(error) => {
                 return SourceListing {
@@ -200,25 +188,15 @@ impl Directory {
         let device = scan.id.map(|id| id.0);
         let previous = self.last.replace((device, scan.location.clone()));
         let previous = previous.filter(|(former, _)| *former == device && !scan.found.is_empty());
-        let first = scan.unread.first();
         self.found = Arc::new(scan.found);
+        let found = self.found.iter().map(|(path, file)| (path.clone(), file.content));
+        let private = scan.private.into_iter().map(|(path, hash)| (path, Some(hash)));
+        let count = scan.unread.len();
+        let trouble =
+            |first| format!("{count} of its files or directories cannot be read, including {first}");
         SourceListing {
-            files: self
-                .found
-                .iter()
-                .map(|(path, found)| (path.clone(), found.content))
-                .chain(
-                    scan.private
-                        .into_iter()
-                        .map(|(path, content)| (path, Some(content))),
-                )
-                .collect(),
-            trouble: first.map(|first| {
-                format!(
-                    "{} of its files or directories cannot be read, including {first}",
-                    scan.unread.len()
-                )
-            }),
+            files: found.chain(private).collect(),
+            trouble: scan.unread.first().map(trouble),
             unread: scan.unread.into_iter().collect(),
             uncertainty,
             location: Some(scan.location),
@@ -243,34 +221,24 @@ impl Directory {
     }
 
     /// Opens a file that the last scan found.
-    pub(super) async fn open(&self, path: &FilePath) -> anyhow::Result<SourceFile> {
-        let found = self
-            .found
-            .get(path)
-            .context("the last scan did not find the file")?;
+    pub(super) async fn open(&self, path: &FilePath) -> anyhow::Result<(Chunks, Option<u64>)> {
+        let found = self.found.get(path);
+        let found = found.context("the last scan did not find the file")?;
         let (directory, source) = (self.directory.clone(), found.source.clone());
-        let opened = tokio::task::spawn_blocking(move || open_beneath(&directory, &source));
+        let opened = base::blocking(move || open_beneath(&directory, &source)).await;
         let file = opened
-            .await
-            .context("opening a file")?
+            .flatten()
             .with_context(|| format!("opening {}", found.source.display()))?;
         let bytes = ReaderStream::with_capacity(tokio::fs::File::from_std(file), READ_BYTES);
-        Ok(SourceFile {
-            bytes: bytes.map_err(anyhow::Error::from).boxed(),
-            size: Some(found.stamp.size),
-        })
+        Ok((bytes.err_into().boxed(), Some(found.stamp.size)))
     }
 
     /// Reads those of the files that are small. It leaves out unreadable ones, whose error [`Directory::open`] returns.
     pub(super) async fn read_small(&self, paths: &[&FilePath]) -> Vec<Bytes> {
-        let small = paths
-            .iter()
-            .filter_map(|path| self.found.get(*path))
-            .filter(|found| found.stamp.size <= SMALL_BYTES_MAX);
-        let (directory, sources) = (
-            self.directory.clone(),
-            Vec::from_iter(small.map(|found| found.source.clone())),
-        );
+        let found = paths.iter().filter_map(|path| self.found.get(*path));
+        let small = found.filter(|found| found.stamp.size <= SMALL_BYTES_MAX);
+        let sources = Vec::from_iter(small.map(|found| found.source.clone()));
+        let directory = self.directory.clone();
         let read = move |source: PathBuf| {
             let (file, mut bytes) = (open_beneath(&directory, &source).ok()?, Vec::new());
             file.take(SMALL_BYTES_MAX).read_to_end(&mut bytes).ok()?;
@@ -287,12 +255,7 @@ impl Directory {
 fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>) -> anyhow::Result<Scan> {
     let id = || FileId::of(directory).with_context(|| format!("reading {}", directory.display()));
     let before = id()?;
-    let Import {
-        files,
-        skipped,
-        unread,
-        ..
-    } = import(directory)?;
+    let entries = import(directory)?;
     let is_empty = std::fs::read_dir(directory)?.next().is_none();
     let location = location(directory)?;
     ensure!(
@@ -301,16 +264,17 @@ fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>)
         directory.display()
     );
     let named = |name: &str| FilePath::try_new(&format!("{prefix}/{name}"));
+    // An entry without a valid name cannot have been imported, so it need not be reported as unread.
+    let unread = entries.unread.iter().filter_map(|name| named(name).ok());
     let mut scan = Scan {
-        skipped,
-        // An entry without a valid name cannot have been imported, so it need not be reported as unread.
-        unread: unread.iter().filter_map(|name| named(name).ok()).collect(),
+        skipped: entries.skipped,
+        unread: unread.collect(),
         id: Some(before),
         location,
         is_empty,
         ..Scan::default()
     };
-    for ImportedFile { path, source, .. } in files {
+    for ImportedFile { path, source, .. } in entries.files {
         let path = match named(path.as_str()) {
             Ok(path) => path,
             Err(error) => {
@@ -338,21 +302,15 @@ fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>)
 ///
 /// # Errors
 /// When the directory's metadata cannot be read.
-pub fn location(directory: &Path) -> io::Result<String> {
+pub(crate) fn location(directory: &Path) -> io::Result<String> {
     // Each pod has a directory of its own for the same ConfigMap.
     if directory.join("..data").is_symlink() {
         return Ok("ConfigMap".to_owned());
     }
     let metadata = std::fs::metadata(directory)?;
-    let created = metadata
-        .created()
-        .ok()
-        .and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
-    Ok(format!(
-        "{}-{}",
-        metadata.ino(),
-        created.unwrap_or_default().as_nanos()
-    ))
+    let created = metadata.created().unwrap_or(UNIX_EPOCH);
+    let created = created.duration_since(UNIX_EPOCH).unwrap_or_default();
+    Ok(format!("{}-{}", metadata.ino(), created.as_nanos()))
 }
 
 impl Scan {
@@ -362,18 +320,12 @@ impl Scan {
             let place = place_below(prefix, path).filter(|_| !self.found.contains_key(path));
             let place = place.map(|place| root.join(place));
             // Only a file that is certainly gone may be removed from the group.
-            let is_gone = |place: &PathBuf| {
-                place
-                    .symlink_metadata()
-                    .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-            };
-            place.is_some_and(|place| !is_gone(&place) && places.insert(place))
+            let is_gone = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
+            place.is_some_and(|place| !place.symlink_metadata().is_err_and(is_gone) && places.insert(place))
         });
         self.skipped.retain(|skipped| !places.contains(&skipped.source));
-        Ok(Self {
-            private: uploads,
-            ..self
-        })
+        self.private = uploads;
+        Ok(self)
     }
 
     fn skip(&mut self, source: PathBuf, reason: String) {
@@ -386,7 +338,7 @@ impl ScannedFile {
         let stamp = FileStamp::of(source)?;
         let content = match before {
             Some(before) if before.stamp == stamp && before.content.is_some() => before.content,
-            Some(before) if before.stamp == stamp => Some(digest(directory, source)?),
+            Some(before) if before.stamp == stamp => Some(hash_of(open_beneath(directory, source)?)?),
             _ => None,
         };
         Ok(Self {
@@ -416,17 +368,6 @@ impl FileId {
     }
 }
 
-fn digest(directory: &Path, source: &Path) -> io::Result<ContentHash> {
-    let mut file = open_beneath(directory, source)?;
-    let (mut digest, mut chunk) = (Sha256::new(), vec![0; READ_BYTES]);
-    loop {
-        match file.read(&mut chunk)? {
-            0 => return Ok(ContentHash(digest.finalize().into())),
-            length => digest.update(&chunk[..length]),
-        }
-    }
-}
-
 /// Opens a scanned file, unless a symbolic link has appeared on its path since; such a link could lead outside
 /// `directory`.
 fn open_beneath(directory: &Path, source: &Path) -> io::Result<File> {
@@ -438,13 +379,7 @@ fn open_beneath(directory: &Path, source: &Path) -> io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK;
     // The scan resolved all links in this path, so any link found now was created afterwards.
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-    let file = File::from(rustix::fs::openat2(
-        directory,
-        inside,
-        flags,
-        Mode::empty(),
-        resolve,
-    )?);
+    let file = File::from(openat2(directory, inside, flags, Mode::empty(), resolve)?);
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("the file is no longer a regular file"));
     }
@@ -471,9 +406,6 @@ const RESCAN_INTERVAL: Duration = Duration::from_secs(300);
 /// Delay between a change and the scan. Changes come in bursts, for example while an archive is unpacked.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// Size of the read buffer.
-const READ_BYTES: usize = 256 << 10;
-
 /// Maximum number of skipped entries that are logged by name.
 const SKIPPED_SHOWN_MAX: usize = 20;
 
@@ -493,13 +425,9 @@ mod tests {
         let mut found = Vec::new();
         for (path, content) in listing.files {
             let opened = directory.open(&path).await.unwrap();
-            let chunks: Vec<_> = opened.bytes.try_collect().await.unwrap();
+            let chunks: Vec<_> = opened.0.try_collect().await.unwrap();
             let bytes = chunks.concat();
-            assert_eq!(
-                content,
-                Some(ContentHash(Sha256::digest(&bytes).into())),
-                "{path}"
-            );
+            assert_eq!(content, Some(ContentHash::of(&bytes)), "{path}");
             found.push((path.as_str().to_owned(), String::from_utf8(bytes).unwrap()));
         }
         found
@@ -651,7 +579,7 @@ mod tests {
     async fn file_that_changed_with_equal_size_and_time_is_imported_again() {
         let root = tempfile::tempdir().unwrap();
         let file = root.path().join("a");
-        let times = fs::FileTimes::new().set_modified(std::time::UNIX_EPOCH);
+        let times = fs::FileTimes::new().set_modified(UNIX_EPOCH);
         let changed = || {
             let metadata = fs::metadata(&file).unwrap();
             (metadata.ctime(), metadata.ctime_nsec())

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use replication::{Leadership, Replica};
-use tftp_core::state::TftpState;
 use tokio::time::sleep;
 
-use super::PendingSources;
+use super::Sources;
 use super::source::{Copies, Source};
 use super::sync::{SourceSync, SyncOutcome};
 
@@ -30,15 +28,12 @@ enum Duty {
     Nothing,
 }
 
-pub(super) fn leads(leadership: &Leadership) -> bool {
-    matches!(leadership, Leadership::Leader { .. })
-}
-
 /// Does this member's duty for one source. Never returns.
-pub(super) async fn follow(mut source: Source, mut sync: SourceSync, pending: PendingSources) {
-    let (replica, member, copies) = (sync.replica.clone(), source.member.clone(), source.copies.clone());
-    let duty = || duty(&replica, member.as_deref(), &copies);
-    let (mut leadership, mut scans) = (replica.leadership(), 0);
+pub(super) async fn follow(mut source: Source, sources: Sources) {
+    let (member, copies) = (source.member.clone(), source.copies.clone());
+    let duty = || duty(&sources, member.as_deref(), &copies);
+    let (mut leadership, mut scans) = (sources.replica.leadership(), 0);
+    let mut sync = SourceSync::new(&source, &sources);
     sync.track(&copies).await;
     loop {
         let current = duty();
@@ -52,7 +47,7 @@ pub(super) async fn follow(mut source: Source, mut sync: SourceSync, pending: Pe
         };
         let work = async {
             match current {
-                Duty::Sync => keep_syncing(&mut source, &mut sync, &pending, &mut scans).await,
+                Duty::Sync => keep_syncing(&mut source, &mut sync, &sources, &mut scans).await,
                 Duty::Compare => keep_comparing(&mut source, &mut sync).await,
                 Duty::ReportMissingMember => sync.report_missing(member.as_deref().unwrap_or_default()),
                 Duty::Nothing => {}
@@ -69,8 +64,8 @@ pub(super) async fn follow(mut source: Source, mut sync: SourceSync, pending: Pe
     }
 }
 
-fn duty(replica: &Replica<TftpState>, member: Option<&str>, copies: &Copies) -> Duty {
-    let is_leader = leads(&replica.leadership().borrow());
+fn duty(sources: &Sources, member: Option<&str>, copies: &Copies) -> Duty {
+    let (replica, is_leader) = (&sources.replica, sources.leads());
     let Some(member) = member else {
         return match copies {
             _ if is_leader => Duty::Sync,
@@ -89,12 +84,12 @@ fn duty(replica: &Replica<TftpState>, member: Option<&str>, copies: &Copies) -> 
     }
 }
 
-async fn keep_syncing(source: &mut Source, sync: &mut SourceSync, pending: &PendingSources, scans: &mut u32) {
+async fn keep_syncing(source: &mut Source, sync: &mut SourceSync, sources: &Sources, scans: &mut u32) {
     loop {
         let outcome = sync.scan(source).await;
         *scans = scans.saturating_add(1);
         if matches!(outcome, SyncOutcome::Done) || *scans >= INITIAL_SCANS_MAX {
-            pending.finish(&sync.name);
+            sources.configured.lock().pending.remove(&sync.name);
         }
         match outcome {
             SyncOutcome::Done => tokio::select! {

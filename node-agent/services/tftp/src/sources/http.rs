@@ -1,108 +1,66 @@
 //! A single file downloaded over HTTP or HTTPS, as a file source.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::StreamExt;
-use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::header::{self, HeaderMap};
 use hyper::{Request, Response, StatusCode};
 use net::outbound::{Body, Client, Failure, Proxies, Timing, Trust, userinfo};
-use tftp_core::path::FilePath;
-use tftp_core::state::ContentHash;
 use url::Url;
 
-use super::file::SourceFile;
-use super::plan::SourceListing;
-
-/// Configuration of an HTTP source.
-#[derive(Clone, Copy)]
-pub struct HttpFile<'a> {
-    /// URL of the file. It may contain credentials for basic authentication.
-    pub url: &'a str,
-    /// Expected SHA-256 of the file, in hexadecimal.
-    pub sha256: &'a str,
-    /// Name under which the group serves the file.
-    pub path: &'a str,
-    /// Maximum size of the file in bytes.
-    pub bytes_max: u64,
-    /// PEM file with the CAs to trust; `None` for the system's CAs.
-    pub ca_file: Option<&'a Path>,
-}
+use super::Chunks;
 
 /// A file to download.
 pub(super) struct Download {
+    /// It may contain credentials for basic authentication.
     url: Url,
+    bytes_max: u64,
+    /// PEM file with the CAs to trust; `None` for the system's CAs.
     ca_file: Option<PathBuf>,
     proxies: Proxies,
-    path: FilePath,
-    content: ContentHash,
-    bytes_max: u64,
-}
-
-/// The server side of a download: URL, credentials and client.
-#[derive(Clone)]
-struct Remote {
-    /// The URL without credentials.
-    url: Url,
-    /// The `Authorization` header built from the credentials in the configured URL.
-    authorization: Option<HeaderValue>,
-    client: Client,
 }
 
 impl Download {
-    pub(super) fn new(file: &HttpFile<'_>, proxies: Proxies) -> anyhow::Result<Self> {
-        let HttpFile {
+    pub(super) fn new(
+        url: &str,
+        bytes_max: u64,
+        ca_file: Option<PathBuf>,
+        proxies: Proxies,
+    ) -> anyhow::Result<Self> {
+        let url = userinfo::parse(url).context("url")?;
+        Ok(Self {
             url,
-            sha256,
-            path,
             bytes_max,
             ca_file,
-        } = *file;
-        Ok(Self {
-            url: userinfo::parse(url).context("url")?,
-            ca_file: ca_file.map(Path::to_owned),
             proxies,
-            path: FilePath::try_new(path).with_context(|| format!("path `{path}`"))?,
-            content: sha256.to_ascii_lowercase().parse().context("sha256")?,
-            bytes_max,
         })
     }
 
     /// Reads the CA certificates.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         let option = "the source's `caFile` (in Kubernetes: `ca.crt` of its `caConfigMapRef`)";
-        Client::new(
-            &Trust::new(self.ca_file.as_deref(), option)?,
-            self.proxies.clone(),
-            Timing::default(),
-        )
-    }
-
-    /// Lists the one file, with the configured hash. Sends no request.
-    pub(super) fn listing(&self) -> SourceListing {
-        SourceListing {
-            files: [(self.path.clone(), Some(self.content))].into(),
-            ..SourceListing::default()
-        }
+        let trust = Trust::new(self.ca_file.as_deref(), option)?;
+        Client::new(&trust, self.proxies.clone(), Timing::default())
     }
 
     /// Downloads the file, resuming if the connection breaks. More than `bytes_max` bytes are an error. The caller
     /// checks the hash, and retries if the first request fails.
-    pub(super) async fn open(&self) -> anyhow::Result<SourceFile> {
-        let (mut url, client) = (self.url.clone(), self.client()?);
-        let remote = Remote {
-            authorization: userinfo::take_basic(&mut url),
-            url,
-            client: client.clone(),
-        };
-        let what = format!("downloading {}", userinfo::shown(&remote.url));
-        let first = self
-            .first_response(remote.clone())
-            .await
-            .with_context(|| what.clone())?;
-        let get_again = move |headers| remote.clone().get(headers);
-        let (bytes_max, mut received) = (self.bytes_max, 0);
+    pub(super) async fn open(&self) -> anyhow::Result<Chunks> {
+        let (url, client, bytes_max) = (self.url.clone(), self.client()?, self.bytes_max);
+        let what = format!("downloading {}", userinfo::shown(&url));
+        let first = get(client.clone(), url.clone(), HeaderMap::new()).await;
+        let first = first.map_err(Failure::into_error).context(what.clone())?;
+        let length = first.headers().get(header::CONTENT_LENGTH);
+        let length = length.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        if let Some(length) = length.filter(|length| *length > bytes_max) {
+            bail!(
+                "{what}: the file has {length} bytes, more than bytesMax, {bytes_max}: raise bytesMax to import it"
+            );
+        }
+        let (again, mut received) = (client.clone(), 0);
+        let get_again = move |headers| get(again.clone(), url.clone(), headers);
         let mut count = move |chunk: Bytes| {
             received += chunk.len() as u64;
             ensure!(
@@ -113,88 +71,54 @@ impl Download {
         };
         let bytes = net::outbound::resuming(&client, first, get_again)
             .map(move |chunk| chunk.and_then(&mut count).with_context(|| what.clone()));
-        Ok(SourceFile {
-            bytes: bytes.boxed(),
-            size: None,
-        })
-    }
-
-    async fn first_response(&self, remote: Remote) -> anyhow::Result<Response<Body>> {
-        let response = remote.get(HeaderMap::new()).await;
-        let response = response.map_err(Failure::into_error)?;
-        let length = response.headers().get(header::CONTENT_LENGTH);
-        let length = length.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-        if let Some(length) = length.filter(|length| *length > self.bytes_max) {
-            bail!(
-                "the file has {length} bytes, more than bytesMax, {}: raise bytesMax to import it",
-                self.bytes_max
-            );
-        }
-        Ok(response)
+        Ok(bytes.boxed())
     }
 }
 
-impl Remote {
-    /// Requests the file once, following redirects. Each call starts at the configured URL, because a redirect may lead
-    /// to a signed URL that expires.
-    async fn get(self, headers: HeaderMap) -> Result<Response<Body>, Failure> {
-        let mut url = self.url.clone();
-        for _ in 0..=REDIRECTS_MAX {
-            // Never send the password to a different origin after a redirect.
-            let configured = self
-                .authorization
-                .clone()
-                .filter(|_| url.origin() == self.url.origin());
-            let authorization = userinfo::take_basic(&mut url).or(configured);
-            let mut request = Request::get(url.as_str())
-                .body(Bytes::new())
-                .context("building the request")?;
-            *request.headers_mut() = headers.clone();
-            request
-                .headers_mut()
-                .extend(authorization.map(|value| (header::AUTHORIZATION, value)));
-            let response = self.client.send(request).await?;
-            match response.status() {
-                StatusCode::OK => return Ok(response),
-                StatusCode::PARTIAL_CONTENT if headers.contains_key(header::RANGE) => return Ok(response),
-                status if status.is_redirection() && status != StatusCode::NOT_MODIFIED => {
-                    let location = response.headers().get(header::LOCATION);
-                    url = location
-                        .and_then(|location| url.join(location.to_str().ok()?).ok())
-                        .filter(|url| matches!(url.scheme(), "http" | "https"))
-                        .with_context(|| {
-                            format!("the server responded {status} without a usable Location")
-                        })?;
-                }
-                status => {
-                    let error = anyhow!("the server responded {status}");
-                    return Err(Failure::new(net::outbound::is_transient(status), error));
-                }
+/// Requests the file once, following redirects. Each call starts at the configured URL, because a redirect may lead to a
+/// signed URL that expires.
+async fn get(client: Client, mut url: Url, headers: HeaderMap) -> Result<Response<Body>, Failure> {
+    let (origin, password) = (url.origin(), userinfo::take_basic(&mut url));
+    for _ in 0..=REDIRECTS_MAX {
+        // Never send the password to a different origin after a redirect.
+        let configured = password.clone().filter(|_| url.origin() == origin);
+        let authorization = userinfo::take_basic(&mut url).or(configured);
+        let request = Request::get(url.as_str()).body(Bytes::new());
+        let mut request = request.context("building the request")?;
+        *request.headers_mut() = headers.clone();
+        let authorization = authorization.map(|value| (header::AUTHORIZATION, value));
+        request.headers_mut().extend(authorization);
+        let response = client.send(request).await?;
+        match response.status() {
+            StatusCode::OK => return Ok(response),
+            StatusCode::PARTIAL_CONTENT if headers.contains_key(header::RANGE) => return Ok(response),
+            status if status.is_redirection() && status != StatusCode::NOT_MODIFIED => {
+                let location = response.headers().get(header::LOCATION);
+                url = location
+                    .and_then(|location| url.join(location.to_str().ok()?).ok())
+                    .filter(|url| matches!(url.scheme(), "http" | "https"))
+                    .with_context(|| format!("the server responded {status} without a usable Location"))?;
+            }
+            status => {
+                let error = anyhow!("the server responded {status}");
+                return Err(Failure::new(net::outbound::is_transient(status), error));
             }
         }
-        Err(anyhow!("the download followed more than {REDIRECTS_MAX} redirects: check the URL").into())
     }
+    Err(anyhow!("the download followed more than {REDIRECTS_MAX} redirects: check the URL").into())
 }
 
-/// Downloads a URL as a web source does: with its credentials, redirects, the system's CAs, and resumption.
-///
-/// # Errors
-/// When the URL is invalid, the server does not send the file, or the file has more than `bytes_max` bytes.
-pub async fn download(
-    url: &str,
-    bytes_max: u64,
-) -> anyhow::Result<impl futures::Stream<Item = anyhow::Result<Bytes>> + use<>> {
-    let file = HttpFile {
-        url,
-        // `open` reads neither the hash nor the path.
-        sha256: &ContentHash([0; 32]).to_string(),
-        path: "download",
-        bytes_max,
-        ca_file: None,
-    };
+/// Downloads a profile's file as a web source does: with the URL's credentials, redirects, the system's CAs, and
+/// resumption.
+pub(crate) async fn download(url: &str) -> anyhow::Result<Chunks> {
     let proxies = Proxies::from_environment(&net::outbound::process_environment);
-    Ok(Download::new(&file, proxies)?.open().await?.bytes)
+    Download::new(url, PROFILE_FILE_BYTES_MAX, None, proxies)?
+        .open()
+        .await
 }
+
+/// Size limit for [`download`]. The largest initrds, which hold a whole live system, have about 2 GiB.
+const PROFILE_FILE_BYTES_MAX: u64 = 8 << 30;
 
 /// Most file servers redirect once or twice.
 const REDIRECTS_MAX: usize = 5;
@@ -206,18 +130,9 @@ mod tests {
     use super::*;
     use net::outbound::scripted::{Scripted, cut_short, header, response};
 
-    const HASH: &str = "BA7816BF8F01CFEA414140DE5DAE2223B00361A396177A9CB410FF61F20015AD";
-
     async fn download(url: &str, bytes_max: u64) -> anyhow::Result<Vec<u8>> {
-        let file = HttpFile {
-            url,
-            sha256: HASH,
-            path: "abc",
-            bytes_max,
-            ca_file: None,
-        };
-        let source = Download::new(&file, Proxies::from_environment(&|_| None))?;
-        let chunks: Vec<Bytes> = source.open().await?.bytes.try_collect().await?;
+        let source = Download::new(url, bytes_max, None, Proxies::from_environment(&|_| None))?;
+        let chunks: Vec<Bytes> = source.open().await?.try_collect().await?;
         Ok(chunks.concat())
     }
 

@@ -1,22 +1,23 @@
 //! Keeps the group's record of one source current, and takes over the files of dropped sources.
 
 use tftp_core::path::FilePath;
-use tftp_core::state::{SourceChange, SourceRecord};
+use tftp_core::state::{CLAIM_FORMAT, SourceChange, TftpState};
 use tftp_server::files::FILES_PER_ENTRY_MAX;
 
+use super::Sources;
 use super::contact::Contact;
 use super::held::Hashes;
-use super::orphans::Orphans;
+
 use super::plan::SourceListing;
 use super::source::{Copies, Source};
 
-/// One member's side of a source's [`SourceRecord`].
+/// One member's side of a source's [`SourceRecord`](tftp_core::state::SourceRecord).
 pub(super) struct Records {
     name: String,
     definition: String,
     /// Whether other members read another directory, or none.
     is_own_directory: bool,
-    orphans: Orphans,
+    pub(super) sources: Sources,
     pub(super) contact: Contact,
     /// Whether the last sync has imported every file.
     is_imported: bool,
@@ -25,12 +26,12 @@ pub(super) struct Records {
 }
 
 impl Records {
-    pub(super) fn new(name: &str, source: &Source, orphans: &Orphans) -> Self {
+    pub(super) fn new(source: &Source, sources: &Sources) -> Self {
         Self {
-            name: name.to_owned(),
+            name: source.settings.name().to_owned(),
             definition: source.definition.clone(),
             is_own_directory: source.member.is_some() || matches!(source.copies, Copies::Independent(_)),
-            orphans: orphans.clone(),
+            sources: sources.clone(),
             contact: Contact::default(),
             is_imported: false,
             taken: Vec::new(),
@@ -42,41 +43,30 @@ impl Records {
         (self.contact, self.is_imported, self.taken) = Default::default();
     }
 
-    fn record(&self) -> SourceRecord {
-        self.orphans.control.record(&self.name).unwrap_or_default()
-    }
-
-    /// Whether the group has a record of this source. It forgets that with the files of a dropped source.
-    pub(super) fn exists(&self) -> bool {
-        self.orphans.control.record(&self.name).is_some()
-    }
-
     fn member(&self) -> u64 {
         if self.is_own_directory {
-            self.orphans.control.replica.id()
+            self.sources.replica.id()
         } else {
             0
         }
     }
 
+    /// The group's files that came from this source.
+    pub(super) fn files_in(&self, state: &TftpState) -> Hashes {
+        let own = state.sourced().filter(|(.., source)| *source == self.name);
+        Hashes::from_iter(own.map(|(path, file, _)| (path.clone(), file.content)))
+    }
+
     pub(super) fn is_accepted(&self) -> bool {
-        self.orphans.control.is_accepted(&self.name)
+        self.sources.is_accepted(&self.name)
     }
 
     /// Compares `listing` with the group's files from this source, and returns those files.
     pub(super) fn compare(&mut self, listing: &SourceListing) -> Hashes {
         // Read both at once: an undelete changes the files and the record together.
-        let (group, record): (Hashes, _) = self.orphans.control.replica.local(|state| {
-            let own = state.sourced().filter(|(.., source)| *source == self.name);
-            let own = own.map(|(path, version, _)| (path.clone(), version.content));
-            (
-                own.collect(),
-                state
-                    .source_records()
-                    .get(&self.name)
-                    .cloned()
-                    .unwrap_or_default(),
-            )
+        let (group, record) = self.sources.replica.local(|state| {
+            let record = state.source_records().get(&self.name);
+            (self.files_in(state), record.cloned().unwrap_or_default())
         });
         let seen = record.locations.get(&self.member()).map(String::as_str);
         self.contact.update(listing, &group, seen, record.undeleted_at);
@@ -95,18 +85,17 @@ impl Records {
 
     /// Notes the result of a sync. `conflicts` are the files that it skipped.
     pub(super) fn note_sync(&mut self, is_complete: bool, conflicts: &[FilePath]) {
-        self.taken = self.orphans.control.replica.local(|state| {
-            let taken = conflicts
-                .iter()
-                .filter_map(|path| Some((path.clone(), state.origin(path)?.to_owned())));
-            taken.collect()
+        self.taken = self.sources.replica.local(|state| {
+            let owned = |path: &FilePath| Some((path.clone(), state.origin(path)?.to_owned()));
+            conflicts.iter().filter_map(owned).collect()
         });
-        self.is_imported = is_complete && !self.taken.iter().any(|(_, owner)| self.orphans.is_missing(owner));
+        self.is_imported = is_complete && !self.taken.iter().any(|(_, owner)| self.sources.is_missing(owner));
     }
 
     /// The changes that the group's record lacks.
     fn due(&self) -> Vec<SourceChange> {
-        let (record, member, mut due) = (self.record(), self.member(), Vec::new());
+        let record = self.sources.record(&self.name).unwrap_or_default();
+        let (member, mut due) = (self.member(), Vec::new());
         if let Some((location, undeleted_at)) = self.contact.established().cloned()
             && record.locations.get(&member) != Some(&location)
             && record.undeleted_at == undeleted_at
@@ -118,14 +107,10 @@ impl Records {
             });
         }
         if self.is_imported && record.imported.as_ref() != Some(&self.definition) && !self.is_accepted() {
-            due.push(SourceChange::Synced {
-                imported: Some(self.definition.clone()),
-            });
+            let imported = Some(self.definition.clone());
+            due.push(SourceChange::Synced { imported });
         }
-        let dropped = self
-            .taken
-            .iter()
-            .filter(|(_, owner)| self.orphans.is_dropped(owner));
+        let dropped = self.taken.iter().filter(|(_, of)| self.sources.is_dropped(of));
         let files = Vec::from_iter(dropped.take(FILES_PER_ENTRY_MAX).cloned());
         due.extend((!files.is_empty()).then_some(SourceChange::TakeOver { files }));
         due
@@ -146,9 +131,22 @@ impl Records {
         self.commit(SourceChange::Synced { imported: None }).await;
     }
 
+    /// Whether the group's log format has claims.
+    pub(super) fn can_claim(&self) -> bool {
+        self.sources.replica.group_format() >= CLAIM_FORMAT
+    }
+
+    /// Takes these versions of files. Returns whether anything was committed. The next sync retries the rest.
+    pub(super) async fn claim(&self, files: &[(FilePath, u64)]) -> bool {
+        let mut is_changed = false;
+        for part in files.chunks(FILES_PER_ENTRY_MAX).filter(|_| self.can_claim()) {
+            is_changed |= self.commit(SourceChange::Claim(part.to_vec())).await;
+        }
+        is_changed
+    }
+
     /// Returns whether the change was committed.
     async fn commit(&self, change: SourceChange) -> bool {
-        let files = &self.orphans.control.files;
-        files.record(&self.name, change).await.is_ok()
+        self.sources.files.record(&self.name, change).await.is_ok()
     }
 }

@@ -1,40 +1,44 @@
 //! One configured file source.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use anyhow::Context as _;
 use bytes::Bytes;
 use net::outbound::Proxies;
+use operator_api::MemberConfig;
+use operator_api::config::{Deployment, FileSource};
 use tftp_core::path::FilePath;
+use tftp_core::state::ContentHash;
 use tftp_server::files::Writable;
 
+use super::Chunks;
 use super::directory::Directory;
-use super::file::SourceFile;
+
 use super::held::Hashes;
-use super::http::{Download, HttpFile};
+use super::http::Download;
 use super::plan::SourceListing;
 
 /// A location whose files are copied into the group.
-pub struct Source {
+pub(crate) struct Source {
     kind: Kind,
     /// The member that syncs the source; `None` for the leader.
     pub(super) member: Option<String>,
     pub(super) copies: Copies,
     pub(super) writable: Option<Writable>,
-    /// Equal for sources with equal settings.
-    pub(super) settings: String,
+    pub(super) settings: FileSource,
     /// The settings that decide which files the source gives, as far as they are the same on all members.
     pub(super) definition: String,
 }
 
 /// Whether a source with this `definition` has its files at `place`: a prefix or a path, without outer slashes.
-#[must_use]
-pub fn is_at(definition: &str, place: &str) -> bool {
+pub(crate) fn is_at(definition: &str, place: &str) -> bool {
     definition.trim_matches('/') == place || definition.split_once(' ').is_some_and(|(_, path)| path == place)
 }
 
 enum Kind {
     Directory(Box<Directory>),
-    Http(Box<Download>),
+    /// The one file, with the name and the hash that the configuration gives it.
+    Http(Box<Download>, FilePath, ContentHash),
 }
 
 /// How the members' views of a source can differ.
@@ -44,84 +48,71 @@ pub(super) enum Copies {
     Same,
     /// The kubelet updates each pod's copy of a ConfigMap within about a minute.
     Lagging,
-    /// Each machine has a directory of its own. This member keeps its baseline in the given file.
+    /// Each machine has a directory of its own. A new leader then imports only the changes that were made on its machine.
+    /// It tells them apart by its baseline, which it keeps in the given file.
     Independent(PathBuf),
 }
 
 impl Source {
-    /// The files below `directory`, which all members share. A non-empty `prefix` and a slash are put before each name.
-    #[must_use]
-    pub fn directory(directory: &Path, prefix: &str) -> Self {
-        Self {
-            kind: Kind::Directory(Box::new(Directory::new(directory, prefix))),
+    /// The source as this member sees it. Without `checks_ca`, unreadable CA certificates fail only the downloads.
+    pub(crate) fn new(settings: &FileSource, config: &MemberConfig, checks_ca: bool) -> anyhow::Result<Self> {
+        let source = |kind, definition| Self {
+            kind,
             member: None,
-            writable: None,
-            // The kubelet switches this link to update a mounted ConfigMap.
-            copies: if directory.join("..data").is_symlink() {
-                Copies::Lagging
-            } else {
-                Copies::Same
-            },
-            settings: format!("{:?}", (directory, prefix)),
-            definition: prefix.to_owned(),
-        }
-    }
-
-    /// A single file that is downloaded over HTTP or HTTPS.
-    ///
-    /// # Errors
-    /// When the URL, the path or the hash is invalid, or the CA certificates cannot be read.
-    pub fn http(file: &HttpFile<'_>, proxies: Proxies) -> anyhow::Result<Self> {
-        Download::new(file, proxies.clone())?.client()?;
-        Self::http_unchecked(file, proxies)
-    }
-
-    /// Like [`Source::http`], but unreadable CA certificates fail only the downloads.
-    ///
-    /// # Errors
-    /// When the URL, the path or the hash is invalid.
-    pub fn http_unchecked(file: &HttpFile<'_>, proxies: Proxies) -> anyhow::Result<Self> {
-        Ok(Self {
-            kind: Kind::Http(Box::new(Download::new(file, proxies)?)),
-            member: None,
-            writable: None,
             copies: Copies::Same,
-            definition: format!("{} {}", file.sha256, file.path),
-            settings: format!(
-                "{:?}",
-                (file.url, file.sha256, file.path, file.bytes_max, file.ca_file)
-            ),
-        })
-    }
-
-    /// Declares that each machine has its own copy of the directory. A new leader then imports only the changes that
-    /// were made on its own machine. It tells them apart by `baseline_file`, which it maintains.
-    #[must_use]
-    pub fn on_each_machine(self, baseline_file: PathBuf) -> Self {
-        Self {
-            copies: Copies::Independent(baseline_file),
-            ..self
-        }
-    }
-
-    /// Lets only the member with this name sync the source, whichever member leads.
-    #[must_use]
-    pub fn tied_to(self, member: &str) -> Self {
-        Self {
-            member: Some(member.to_owned()),
-            copies: Copies::Same,
-            settings: format!("{} on {member}", self.settings),
-            ..self
-        }
-    }
-
-    /// Has the uploads below the prefix written back to the directory.
-    #[must_use]
-    pub fn taking_uploads(self, writable: Writable) -> Self {
-        Self {
-            writable: Some(writable),
-            settings: format!("{}, writable", self.settings),
-            ..self
+            writable: None,
+            settings: settings.clone(),
+            definition,
+        };
+        match settings {
+            FileSource::Directory {
+                name,
+                directory,
+                prefix,
+                member,
+                writable,
+            } => {
+                let copies = match member {
+                    Some(_) => Copies::Same,
+                    // Pods mount the same volumes, and the members of `local` share one machine.
+                    None if config.deployment() == Deployment::Machine => {
+                        Copies::Independent(config.data_dir.join("sources").join(name))
+                    }
+                    // The kubelet switches this link to update a mounted ConfigMap.
+                    None if directory.join("..data").is_symlink() => Copies::Lagging,
+                    None => Copies::Same,
+                };
+                let writable = member.clone().filter(|_| *writable).map(|member| Writable {
+                    prefix: prefix.clone(),
+                    directory: (member == config.name).then(|| directory.clone()),
+                    member,
+                });
+                let kind = Kind::Directory(Box::new(Directory::new(directory, prefix)));
+                Ok(Self {
+                    member: member.clone(),
+                    copies,
+                    writable,
+                    ..source(kind, prefix.clone())
+                })
+            }
+            FileSource::Http {
+                url,
+                sha256,
+                path,
+                bytes_max,
+                ca_file,
+                ..
+            } => {
+                let proxies = Proxies::from_environment(&member::config::file::environment);
+                let download = Download::new(url, bytes_max.0, ca_file.clone(), proxies)?;
+                let name = FilePath::try_new(path).with_context(|| format!("path `{path}`"))?;
+                let content = sha256.to_ascii_lowercase().parse().context("sha256")?;
+                if checks_ca {
+                    download.client()?;
+                }
+                let kind = Kind::Http(Box::new(download), name, content);
+                Ok(source(kind, format!("{sha256} {path}")))
+            }
         }
     }
 
@@ -129,9 +120,10 @@ impl Source {
     pub(super) async fn scan(&mut self, uploads: Hashes) -> SourceListing {
         match &mut self.kind {
             Kind::Directory(directory) => directory.scan(uploads).await,
-            Kind::Http(download) => SourceListing {
+            Kind::Http(_, path, content) => SourceListing {
+                files: [(path.clone(), Some(*content))].into(),
                 location: Some("URL".to_owned()),
-                ..download.listing()
+                ..SourceListing::default()
             },
         }
     }
@@ -141,7 +133,7 @@ impl Source {
         match &self.kind {
             Kind::Directory(directory) => directory.changed().await,
             // An HTTP source never changes, because the configuration fixes its hash. Only the group's copy can change.
-            Kind::Http(_) => std::future::pending().await,
+            Kind::Http(..) => std::future::pending().await,
         }
     }
 
@@ -149,15 +141,15 @@ impl Source {
     pub(super) async fn read_small(&self, paths: &[&FilePath]) -> Vec<Bytes> {
         match &self.kind {
             Kind::Directory(directory) => directory.read_small(paths).await,
-            Kind::Http(_) => Vec::new(),
+            Kind::Http(..) => Vec::new(),
         }
     }
 
-    /// Opens a file that the last scan found.
-    pub(super) async fn open(&self, path: &FilePath) -> anyhow::Result<SourceFile> {
+    /// Opens a file that the last scan found. Returns its data, and its size if that is known.
+    pub(super) async fn open(&self, path: &FilePath) -> anyhow::Result<(Chunks, Option<u64>)> {
         match &self.kind {
             Kind::Directory(directory) => directory.open(path).await,
-            Kind::Http(download) => download.open().await,
+            Kind::Http(download, ..) => Ok((download.open().await?, None)),
         }
     }
 }

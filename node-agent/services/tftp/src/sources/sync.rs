@@ -5,32 +5,30 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use prometheus::IntGaugeVec;
 use replication::Replica;
 use tftp_core::path::FilePath;
 use tftp_core::state::{ContentHash, NewFile, TftpState};
-use tftp_server::files::{DeclineKind, ExpectedContent, Files, PutError, StagedChange};
+use tftp_server::files::{DeclineKind, ExpectedContent, PutError, StagedChange};
 use tokio::time::Instant;
 
-use super::baseline;
-use super::claims::{Claimant, Claims};
+use super::claims::Claims;
 use super::drift::Drift;
-use super::file::SourceFile;
+
 use super::held::Hashes;
-use super::orphans::Orphans;
+
 use super::plan::{Plan, SourceListing, plan};
 use super::records::Records;
 use super::settle::{Readiness, Settling};
 use super::source::{Copies, Source};
+use super::{Sources, baseline};
 
 type Change<'a> = StagedChange<'a, Replica<TftpState>>;
 
 /// Syncs one source: imports its new and changed files, and removes those that it no longer has.
 pub(super) struct SourceSync {
     pub(super) name: String,
-    pub(super) files: Files,
-    pub(super) replica: Replica<TftpState>,
-    same: IntGaugeVec,
+    sources: Sources,
+    replica: Replica<TftpState>,
     records: Records,
     claims: Claims,
     /// Whether a change of the group's files may be an upload that tools expect in the directory at once.
@@ -75,15 +73,15 @@ pub(super) enum SyncOutcome {
 }
 
 impl SourceSync {
-    pub(super) fn new(name: &str, source: &Source, orphans: &Orphans) -> Self {
+    pub(super) fn new(source: &Source, sources: &Sources) -> Self {
         Self {
-            name: name.to_owned(),
-            files: orphans.control.files.clone(),
-            replica: orphans.control.replica.clone(),
-            records: Records::new(name, source, orphans),
+            name: source.settings.name().to_owned(),
+            sources: sources.clone(),
+            replica: sources.replica.clone(),
+            records: Records::new(source, sources),
             claims: Claims::default(),
             is_writable: source.writable.is_some(),
-            same: orphans.control.same.clone(),
+
             failures: BTreeMap::new(),
             settling: Settling::default(),
             conflict_warning: String::new(),
@@ -101,7 +99,7 @@ impl SourceSync {
             Copies::Lagging => self.drift = Some(Drift::new(None, true)),
             Copies::Independent(file) => {
                 // A source that was dropped starts afresh, or its former files would count as removed on purpose.
-                let is_known = self.records.exists() || !self.group_files().is_empty();
+                let is_known = self.sources.record(&self.name).is_some() || !self.group_files().is_empty();
                 let stored = baseline::load(file.clone()).await.filter(|_| is_known);
                 self.drift = Some(Drift::new(stored, false));
                 self.baseline_file = Some(file.clone());
@@ -140,19 +138,9 @@ impl SourceSync {
                 self.records.flush().await;
             }
             let trouble = listing.trouble.clone().or_else(|| outdated(differing.iter()));
-            self.differs_since = trouble
-                .as_ref()
-                .map(|_| self.differs_since.unwrap_or_else(Instant::now));
-            let lasts = self
-                .differs_since
-                .is_some_and(|since| since.elapsed() >= DIFFERS_ALARM_AFTER);
-            match trouble.filter(|_| lasts && self.baseline_file.is_some()) {
-                Some(why) => self
-                    .replica
-                    .health()
-                    .trouble(self.health_key(), format!("file source `{}`: {why}", self.name)),
-                None => self.replica.health().well(self.health_key()),
-            }
+            self.note_difference(trouble.is_some());
+            let is_due = self.baseline_file.is_some() && self.has_differed_for(DIFFERS_ALARM_AFTER);
+            self.alarm(trouble.filter(|_| is_due));
             tokio::time::sleep(COMPARE_INTERVAL).await;
         }
     }
@@ -172,23 +160,24 @@ impl SourceSync {
         let drift = self.drift.as_mut()?;
         drift.decide(listing, &group);
         drift.held.spare(plan, is_overdue || is_accepted);
-        let held = drift
-            .held
-            .differing()
-            .filter(|path| plan.conflicts.binary_search(path).is_err());
-        let alarm = outdated(Vec::from_iter(held).into_iter());
-        self.differs_since = alarm
-            .as_ref()
-            .map(|_| self.differs_since.unwrap_or_else(Instant::now));
+        let is_own = |path: &&FilePath| plan.conflicts.binary_search(path).is_err();
+        let alarm = outdated(drift.held.differing().filter(is_own));
+        self.note_difference(alarm.is_some());
         alarm.filter(|_| self.baseline_file.is_some())
     }
 
     /// Whether a pod's copy of a ConfigMap has differed for so long that it cannot be a delayed update.
     fn is_lag_overdue(&self) -> bool {
-        self.baseline_file.is_none()
-            && self
-                .differs_since
-                .is_some_and(|since| since.elapsed() >= KUBELET_LAG_MAX)
+        self.baseline_file.is_none() && self.has_differed_for(KUBELET_LAG_MAX)
+    }
+
+    fn note_difference(&mut self, differs: bool) {
+        self.differs_since = differs.then(|| self.differs_since.unwrap_or_else(Instant::now));
+    }
+
+    fn has_differed_for(&self, duration: Duration) -> bool {
+        self.differs_since
+            .is_some_and(|since| since.elapsed() >= duration)
     }
 
     /// Raises the alarm that no member has the name that the source is tied to.
@@ -200,50 +189,27 @@ impl SourceSync {
         self.replica.health().trouble(self.health_key(), alarm);
     }
 
-    /// Scans the source, with its uploads and the names that it takes. Also returns the alarm of [`Self::hold_back`].
-    async fn prepare(&mut self, source: &mut Source) -> (SourceListing, (Plan, bool), Option<String>) {
-        let (name, files) = (self.name.clone(), self.files.clone());
-        let claimant = Claimant {
-            name: &name,
-            files: &files,
-            format: self.replica.group_format(),
-        };
-        let mut listing = source.scan(self.uploads()).await;
+    /// Scans the source, after writing the pending uploads into it.
+    async fn list(&mut self, source: &mut Source) -> SourceListing {
+        let listing = source.scan(self.uploads()).await;
         self.seen = self.replica.local(TftpState::files_changed);
         self.records.compare(&listing);
         // A directory that lacks the source's files may be the place of a missing mount.
         let is_known = listing.location.is_some() && self.records.contact.established().is_some();
         if let Some(writable) = source.writable.as_ref().filter(|_| is_known)
-            && self.claims.write_back(&claimant, writable).await
+            && self.claims.write_back(&self.records, writable).await
         {
-            listing = source.scan(self.uploads()).await;
+            return source.scan(self.uploads()).await;
         }
-        if self.records.is_accepted() && listing.location.is_some() {
-            listing.uncertainty = None;
-        }
-        let (mut plan, is_accepted) = self.plan(&listing);
-        self.records.flush().await;
-        let outdated = self.hold_back(&listing, &mut plan, is_accepted).await;
-        let is_outdated = |path: &FilePath| {
-            self.drift
-                .as_ref()
-                .is_some_and(|drift| drift.held.0.contains_key(path))
-        };
-        if !self
-            .claims
-            .take(
-                &claimant,
-                (&listing, source.writable.as_ref()),
-                is_accepted,
-                is_outdated,
-            )
-            .await
-        {
-            return (listing, (plan, is_accepted), outdated);
-        }
-        let (mut plan, is_accepted) = self.plan(&listing);
-        let outdated = self.hold_back(&listing, &mut plan, is_accepted).await;
-        (listing, (plan, is_accepted), outdated)
+        listing
+    }
+
+    /// Takes the listed names that have no source. Returns whether the source has got any.
+    async fn claim(&mut self, listing: &SourceListing, source: &Source, is_accepted: bool) -> bool {
+        let held = self.drift.as_ref().map(|drift| &drift.held.0);
+        let is_outdated = |path: &FilePath| held.is_some_and(|held| held.contains_key(path));
+        let (claims, listed) = (&mut self.claims, (listing, source.writable.as_ref()));
+        claims.take(&self.records, listed, is_accepted, is_outdated).await
     }
 
     /// The group's files from this source that were written back to it.
@@ -258,13 +224,19 @@ impl SourceSync {
 
     /// Scans the source and applies the differences to the group, once the source has stopped changing.
     pub(super) async fn scan(&mut self, source: &mut Source) -> SyncOutcome {
-        let (listing, (plan, is_accepted), outdated) = self.prepare(source).await;
+        let mut listing = self.list(source).await;
+        let is_accepted = self.records.is_accepted();
+        if is_accepted && listing.location.is_some() {
+            listing.uncertainty = None;
+        }
+        let (mut plan, mut outdated) = self.plan(&listing, is_accepted).await;
+        if self.claim(&listing, source, is_accepted).await {
+            (plan, outdated) = self.plan(&listing, is_accepted).await;
+        }
         self.failures
             .retain(|path, _| plan.put.binary_search_by(|(listed, _)| listed.cmp(path)).is_ok());
-        let outcome = match self
-            .settling
-            .check(&plan.unsettled, &plan.remove, Instant::now().into_std())
-        {
+        let now = Instant::now().into_std();
+        let outcome = match self.settling.check(&plan.unsettled, &plan.remove, now) {
             Readiness::Changing => SyncOutcome::Unsettled,
             readiness => self.import(source, &plan, readiness).await,
         };
@@ -276,7 +248,7 @@ impl SourceSync {
         self.log_conflicts(&plan.conflicts);
         let outdated = self.records.alarm().or(outdated).or(self.claims.alarm()).map(|why| {
             let (name, quote) = (&self.name, if self.name.contains(' ') { "'" } else { "" });
-            format!("file source `{name}`: {why}. `quorate-agent files accept {quote}{name}{quote}` makes the group follow it instead")
+            format!("{why}. `quorate-agent files accept {quote}{name}{quote}` makes the group follow it instead")
         });
         let trouble = self.trouble(&listing, plan.unverified).or(outdated);
         let is_done = matches!(outcome, SyncOutcome::Done);
@@ -288,18 +260,14 @@ impl SourceSync {
             .note_sync(is_same && listing.uncertainty.is_none(), &plan.conflicts);
         self.records.flush().await;
         self.report(is_same);
-        let part = self.health_key();
-        match trouble {
-            Some(trouble) => self.replica.health().trouble(part, trouble),
-            None => self.replica.health().well(part),
-        }
+        self.alarm(trouble);
         outcome
     }
 
     /// Commits the plan as one change. If a file cannot be imported, the group's files are neither replaced nor
     /// removed, because the new ones may depend on that file.
     async fn import(&mut self, source: &Source, plan: &Plan, readiness: Readiness) -> SyncOutcome {
-        let files = self.files.clone();
+        let files = self.sources.files.clone();
         let (mut change, mut remove) = (StagedChange::new(&files, &self.name), plan.remove.as_slice());
         // How often each file that is missing from the change has failed.
         let mut failed = Vec::new();
@@ -373,7 +341,10 @@ impl SourceSync {
     pub(super) async fn wait_for_work(&mut self) {
         loop {
             if self.is_writable {
-                let is_changed = self.files.await_local(|state| state.files_changed() != self.seen);
+                let is_changed = self
+                    .sources
+                    .files
+                    .await_local(|state| state.files_changed() != self.seen);
                 tokio::time::timeout(POLL_INTERVAL, is_changed).await.ok();
             } else {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -398,8 +369,17 @@ impl SourceSync {
         self.differs_since = None;
         self.failures.clear();
         self.settling = Settling::default();
-        self.same.remove_label_values(&[&self.name]).ok();
-        self.replica.health().well(self.health_key());
+        self.sources.same.remove_label_values(&[&self.name]).ok();
+        self.alarm(None);
+    }
+
+    /// Raises or clears this source's alarm.
+    fn alarm(&self, why: Option<String>) {
+        let (health, key) = (self.replica.health(), self.health_key());
+        match why {
+            Some(why) => health.trouble(key, format!("file source `{}`: {why}", self.name)),
+            None => health.well(key),
+        }
     }
 
     /// The key of this source in the member's health report.
@@ -409,27 +389,23 @@ impl SourceSync {
 
     /// The group's files that came from this source.
     fn group_files(&self) -> Hashes {
-        self.replica.local(|state| {
-            let own = state.sourced().filter(|(_, _, source)| *source == self.name);
-            own.map(|(path, version, _)| (path.clone(), version.content))
-                .collect()
-        })
+        self.replica.local(|state| self.records.files_in(state))
     }
 
     fn has_other_owner(&self, state: &TftpState, path: &FilePath) -> bool {
         state.lookup(path).is_some() && state.origin(path) != Some(&self.name)
     }
 
-    /// Plans a sync that spares the files which the source has not seen. Also returns whether an administrator has
-    /// accepted all differences.
-    fn plan(&mut self, listing: &SourceListing) -> (Plan, bool) {
+    /// Plans a sync that spares the files which the source has not seen, unless an administrator has accepted all
+    /// differences. Also returns the alarm of [`Self::hold_back`].
+    async fn plan(&mut self, listing: &SourceListing, is_accepted: bool) -> (Plan, Option<String>) {
         let own = self.records.compare(listing);
-        let mut plan = self
-            .replica
-            .local(|state| plan(listing, &own, |path| self.has_other_owner(state, path)));
-        let is_accepted = self.records.is_accepted();
+        let planned = |state: &TftpState| plan(listing, &own, |path| self.has_other_owner(state, path));
+        let mut plan = self.replica.local(planned);
         self.records.contact.held.spare(&mut plan, is_accepted);
-        (plan, is_accepted)
+        self.records.flush().await;
+        let outdated = self.hold_back(listing, &mut plan, is_accepted).await;
+        (plan, outdated)
     }
 
     fn is_backing_off(&self, path: &FilePath, content: ContentHash) -> bool {
@@ -452,19 +428,10 @@ impl SourceSync {
 
     /// Describes the source's current problem for the health report; `None` if it is healthy.
     fn trouble(&self, listing: &SourceListing, unverified: usize) -> Option<String> {
-        let lasting = self
-            .failures
-            .iter()
-            .find(|(_, failure)| failure.count >= UNHEALTHY_AFTER);
+        let lasting = self.failures.iter().find(|(_, own)| own.count >= UNHEALTHY_AFTER);
         let uncertain = listing.uncertainty.as_ref().filter(|_| unverified > 0);
-        let reason = match (
-            listing
-                .trouble
-                .as_ref()
-                .or(uncertain)
-                .or(self.claims.failure.as_ref()),
-            lasting,
-        ) {
+        let general = listing.trouble.as_ref().or(uncertain);
+        let reason = match (general.or(self.claims.failure.as_ref()), lasting) {
             (Some(reason), _) => reason.clone(),
             (None, Some((path, failure))) => format!(
                 "{} of its files cannot be imported, including {path}: {}; until then, it replaces and removes no file",
@@ -477,11 +444,14 @@ impl SourceSync {
             0 => String::new(),
             unverified => format!("; files imported earlier are kept ({unverified} in all)"),
         };
-        Some(format!("file source `{}`: {reason}{stays}", self.name))
+        Some(reason + &stays)
     }
 
     fn report(&self, is_same: bool) {
-        self.same.with_label_values(&[&self.name]).set(is_same.into());
+        self.sources
+            .same
+            .with_label_values(&[&self.name])
+            .set(is_same.into());
     }
 
     fn log_conflicts(&mut self, conflicts: &[FilePath]) {
@@ -509,23 +479,18 @@ impl SourceSync {
 }
 
 /// Describes the files in which this member's copy differs from the group's; `None` if there are none.
-fn outdated<'a>(mut files: impl ExactSizeIterator<Item = &'a FilePath>) -> Option<String> {
-    let count = files.len();
+fn outdated<'a>(mut files: impl Iterator<Item = &'a FilePath>) -> Option<String> {
+    let (first, count) = (files.next()?, 1 + files.count());
     Some(format!(
-        "this machine's directory differs from the group's files in {count} of them, including {}: make it equal to \
-         those (`files export` copies them), or tie the source to one machine with `member`",
-        files.next()?
+        "this machine's directory differs from the group's files in {count} of them, including {first}: make it equal to \
+         those (`files export` copies them), or tie the source to one machine with `member`"
     ))
 }
 
 /// Stores the small files of `batch` together, which saves two disk flushes for each. Returns false if that fails.
 async fn preload(change: &mut Change<'_>, source: &Source, batch: &[(FilePath, ContentHash)]) -> bool {
-    let new = Vec::from_iter(
-        batch
-            .iter()
-            .filter(|(_, content)| change.lacks(content))
-            .map(|(path, _)| path),
-    );
+    let new = batch.iter().filter(|(_, content)| change.lacks(content));
+    let new = Vec::from_iter(new.map(|(path, _)| path));
     let contents = source.read_small(&new).await;
     contents.len() < BATCH_FILES_MIN || change.preload(contents).await
 }
@@ -540,7 +505,7 @@ async fn stage(
     if change.add_known(path, content)? {
         return Ok(());
     }
-    let SourceFile { bytes, size } = source.open(path).await?;
+    let (bytes, size) = source.open(path).await?;
     let expected = ExpectedContent {
         size,
         content: Some(content),

@@ -35,32 +35,21 @@ pub(super) async fn write(
     directory: &Path,
     (path, version, place): (&FilePath, FileVersion, PathBuf),
 ) -> anyhow::Result<()> {
-    let (directory, name) = (
-        directory.to_owned(),
-        place.file_name().context("it has no name")?.to_owned(),
-    );
+    let name = place.file_name().context("it has no name")?.to_owned();
+    let directory = directory.to_owned();
     let modified = UNIX_EPOCH + Duration::from_millis(version.modified_unix_ms);
     let Some((parent, file)) = base::blocking(move || begin(&directory, &place, modified)).await?? else {
         return Ok(());
     };
-    let (mut file, (_, bytes)) = (
-        tokio::fs::File::from_std(file),
-        files.content(version.content).await?,
-    );
-    let mut bytes = std::pin::pin!(bytes);
+    let mut file = tokio::fs::File::from_std(file);
+    let mut bytes = std::pin::pin!(files.content(version.content).await?.1);
     while let Some(chunk) = bytes.try_next().await? {
         file.write_all(&chunk).await?;
     }
     file.flush().await?;
     // No scan imports a file that not everyone may read, so a copy or an edit of it stays private too.
-    let (file, mode) = (
-        file.into_std().await,
-        if files.is_private(path, true) {
-            0o640
-        } else {
-            0o644
-        },
-    );
+    let is_private = files.is_private(path, true);
+    let (file, mode) = (file.into_std().await, if is_private { 0o640 } else { 0o644 });
     let finish = move || {
         file.set_permissions(Permissions::from_mode(mode))?;
         file.set_modified(modified)?;

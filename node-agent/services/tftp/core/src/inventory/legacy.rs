@@ -8,7 +8,7 @@ use crate::inventory::machine::Entry;
 use crate::inventory::record::supersedes;
 use crate::inventory::{
     Assignment, At, BYTES_MAX, Choice, Confirmation, Device, DeviceName, DeviceRecord, IDENTIFIERS_MAX,
-    Identity, Inventory, Meaning, Migrated, Origin, PROFILES_MAX, Refusal, Started, StoredFiles,
+    Identity, Inventory, Meaning, Migrated, Origin, PROFILES_MAX, Refusal, StoredFiles,
 };
 
 /// The records that a machine's identifiers lead to.
@@ -134,15 +134,7 @@ impl Inventory {
         for other in &all {
             self.update(at.index, other, |record| record.last_start = at.index);
         }
-        self.update(at.index, &name, |record| {
-            if let Some(assignment) = &mut record.assignment {
-                assignment.started = Some(Started {
-                    nonce,
-                    index: at.index,
-                    unix_ms: at.unix_ms,
-                });
-            }
-        });
+        self.update(at.index, &name, |record| record.start(at, nonce));
         if let Confirmation::Ticket { identity, .. } = confirmation {
             self.legacy_observe(at.index, identity);
         }

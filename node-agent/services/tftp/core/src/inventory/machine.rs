@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::inventory::{
     At, Confirmation, Device, DeviceName, DeviceRecord, IDENTIFIERS_MAX, Identity, Inventory, Loader, Origin,
-    Profile, ProfileName, Refusal, Start, Started, StoredFiles, Target,
+    Profile, ProfileName, Refusal, Start, StoredFiles, Target,
 };
 
 const NONCE_MARK: u64 = 0b11 << 62;
@@ -215,19 +215,7 @@ impl Inventory {
         files: &dyn StoredFiles,
     ) -> Result<(), Refusal> {
         let (name, nonce) = self.confirmed(confirmation, files).ok_or(Refusal::Void)?;
-        self.update(at.index, &name, |record| {
-            if let Some(assignment) = record.assignment.as_mut().filter(|own| own.is_pending()) {
-                let At { index, unix_ms } = at;
-                (assignment.started, record.last_start) = (
-                    Some(Started {
-                        nonce,
-                        index,
-                        unix_ms,
-                    }),
-                    index,
-                );
-            }
-        });
+        self.update(at.index, &name, |record| record.start(at, nonce));
         if let Confirmation::Ticket { identity, .. } = confirmation {
             self.observe(at.index, identity);
         }

@@ -33,42 +33,31 @@ impl Inventory {
         (request, unix_ms): (u64, u64),
         files: &dyn StoredFiles,
     ) -> Result<Vec<Previewed>, Refusal> {
-        let (mut copy, at) = (
-            self.concerned(edits),
-            At {
-                index: u64::MAX,
-                unix_ms,
-            },
-        );
+        let (mut copy, index) = (self.concerned(edits), u64::MAX);
+        let at = At { index, unix_ms };
         copy.expire(at);
         let before = Vec::from_iter(edits.iter().map(|(edit, _)| {
             let found = copy.device(&edit.device);
             let declaration = found.and_then(|(name, _)| self.declarations.device(name));
-            (
-                copy.fields(found),
-                declaration.is_some_and(|own| own.digest.is_some()),
-            )
+            let is_declared = declaration.is_some_and(|own| own.digest.is_some());
+            (copy.fields(found), is_declared)
         }));
         let edited = copy.edit(at, edits.to_vec(), (request, false), files)?.edited;
-        let previewed = edited
-            .into_iter()
-            .zip(before)
-            .map(|(edited, (mut before, is_declared))| {
-                let found = copy.device(&edited.name);
-                before.extend(
-                    edited
-                        .had_script
-                        .then(|| ("script".to_owned(), "stored".to_owned())),
-                );
-                Previewed {
-                    before,
-                    after: copy.fields(found),
-                    installation: found.map_or(0, |(_, record)| record.installation_number()),
-                    is_declared,
-                    edited,
-                }
+        let mut previewed = Vec::new();
+        for (edited, (mut before, is_declared)) in edited.into_iter().zip(before) {
+            let found = copy.device(&edited.name);
+            if edited.had_script {
+                before.insert("script".to_owned(), "stored".to_owned());
+            }
+            previewed.push(Previewed {
+                before,
+                after: copy.fields(found),
+                installation: found.map_or(0, |(_, record)| record.installation_number()),
+                is_declared,
+                edited,
             });
-        Ok(previewed.collect())
+        }
+        Ok(previewed)
     }
 
     /// All that the edits can read. A copy of the whole inventory could take 128 MiB for each request.
@@ -102,12 +91,9 @@ impl Inventory {
         let Some((name, record)) = found else {
             return BTreeMap::new();
         };
-        let list =
-            |devices: BTreeSet<Device>| Vec::from_iter(devices.iter().map(Device::to_string)).join(" ");
-        let with = |wanted: Origin| {
-            let identifiers = record.identifiers.iter().filter(|(_, origin)| **origin == wanted);
-            list(identifiers.map(|(device, _)| device.clone()).collect())
-        };
+        let declared = list(record.declared());
+        let learned = list(record.identifiers_of(Origin::Learned));
+        let (addressees, number) = (list(record.addressees().iter()), record.installation_number());
         let boots = record.assignment.as_ref().map(|own| match &own.target {
             target if own.started.is_some() => format!("{}, after {target}", Target::Local),
             target if record.has_expired() => format!("{}, since {target} has expired", Target::Local),
@@ -117,22 +103,11 @@ impl Inventory {
         let deadline = record.deadline_ms().map(|unix_ms| unix_ms.to_string());
         let fields = [
             ("name", Some(name.to_string())),
-            ("identifiers", Some(with(Origin::Declared))),
-            (
-                "learned",
-                Some(with(Origin::Learned)).filter(|list| !list.is_empty()),
-            ),
+            ("assignedBy", (addressees != declared).then_some(addressees)),
+            ("identifiers", Some(declared)),
+            ("learned", (!learned.is_empty()).then_some(learned)),
             ("boots", boots),
-            (
-                "assignedBy",
-                Some(list(record.addressees())).filter(|list| *list != with(Origin::Declared)),
-            ),
-            (
-                "installation",
-                Some(record.installation_number())
-                    .filter(|number| *number > 0)
-                    .map(|number| number.to_string()),
-            ),
+            ("installation", (number > 0).then(|| number.to_string())),
             ("installBeforeUnixMs", deadline),
             ("loader", record.uses_shim.then(|| "shim".to_owned())),
         ];
@@ -144,4 +119,8 @@ impl Inventory {
             .chain(variables.map(|(name, value)| (format!("variables.{name}"), value.clone())))
             .collect()
     }
+}
+
+fn list<'a>(devices: impl Iterator<Item = &'a Device>) -> String {
+    Vec::from_iter(devices.map(Device::to_string)).join(" ")
 }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::inventory::profile::{NAME_BYTES_MAX, is_name};
-use crate::inventory::{Deadline, Device, Installation, ProfileName};
+use crate::inventory::{At, Deadline, Device, Installation, ProfileName};
 
 /// A device's name. A device that no administrator has named goes by one of its identifiers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -110,11 +110,25 @@ impl DeviceName {
 impl DeviceRecord {
     /// The identifiers that an administrator has stated.
     pub fn declared(&self) -> impl Iterator<Item = &Device> {
-        let declared = self
-            .identifiers
-            .iter()
-            .filter(|(_, origin)| **origin == Origin::Declared);
-        declared.map(|(device, _)| device)
+        self.identifiers_of(Origin::Declared)
+    }
+
+    /// The identifiers that the group has come to know in this way.
+    pub fn identifiers_of(&self, origin: Origin) -> impl Iterator<Item = &Device> {
+        let all = self.identifiers.iter();
+        all.filter_map(move |(device, own)| (*own == origin).then_some(device))
+    }
+
+    /// Uses up its one-time boot, if that is pending.
+    pub(super) fn start(&mut self, At { index, unix_ms }: At, nonce: u64) {
+        if let Some(assignment) = self.assignment.as_mut().filter(|own| own.is_pending()) {
+            assignment.started = Some(Started {
+                nonce,
+                index,
+                unix_ms,
+            });
+            self.last_start = index;
+        }
     }
 
     /// The profile that is assigned, also if its one boot is used up.

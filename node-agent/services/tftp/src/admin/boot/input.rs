@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
+use member::admin::Outcome;
 use operator_api::admin::boot::{
     self as api, BootProfile, DIGEST_BYTES_MAX, DeviceAction, DeviceEdit, OnTerms,
 };
@@ -14,7 +15,8 @@ use tftp_server::boot::inventory::{
 use tftp_server::boot::script::{self, Cmdline, ONCE_SCRIPT};
 use tftp_server::boot::{Device, Mac, variables};
 
-use crate::routes::FileError;
+use crate::content::stored_name;
+use crate::routes::error::invalid;
 
 /// Maximum number of a profile's attached files.
 const FILES_MAX: usize = 1024;
@@ -27,16 +29,12 @@ const FILE_NAME_BYTES_MAX: usize = 160;
 /// Maximum length of a command line's template in bytes.
 const CMDLINE_TEMPLATE_BYTES_MAX: usize = 16 << 10;
 
-pub(super) fn invalid(why: impl Display) -> FileError {
-    FileError::InvalidPath(why.to_string())
-}
-
-pub(super) fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, FileError> {
+pub(super) fn parsed<T: FromStr<Err: Display>>(text: &str) -> Outcome<T> {
     text.parse()
         .map_err(|error| invalid(format!("`{}`: {error}", text.escape_debug())))
 }
 
-pub(super) fn edit(edit: DeviceEdit) -> Result<Edit, FileError> {
+pub(super) fn edit(edit: DeviceEdit) -> Outcome<Edit> {
     let device: DeviceName = parsed(&edit.device)?;
     let wrong =
         |what: &str, text: &str| invalid(format!("{device}: `{}` is not {what}", text.escape_debug()));
@@ -47,12 +45,8 @@ pub(super) fn edit(edit: DeviceEdit) -> Result<Edit, FileError> {
             name,
         )),
     });
-    let macs = edit.macs.as_ref().map(|macs| {
-        let macs = macs
-            .iter()
-            .map(|mac| Mac::parse(mac).ok_or_else(|| wrong("a MAC address", mac)));
-        macs.collect::<Result<_, _>>()
-    });
+    let mac = |mac: &String| Mac::parse(mac).ok_or_else(|| wrong("a MAC address", mac));
+    let macs: Option<Outcome<_>> = edit.macs.as_ref().map(|macs| macs.iter().map(mac).collect());
     let uuid = edit.uuid.as_deref().map(|uuid| match uuid.parse() {
         _ if uuid.is_empty() => Ok(None),
         Ok(Device::Uuid(uuid)) => Ok(Some(uuid)),
@@ -61,15 +55,14 @@ pub(super) fn edit(edit: DeviceEdit) -> Result<Edit, FileError> {
     let serial = edit
         .serial
         .as_deref()
-        .map(|serial| match format!("serial:{serial}").parse() {
-            _ if serial.is_empty() => Ok(None),
+        .map(|text| match format!("serial:{text}").parse() {
+            _ if text.is_empty() => Ok(None),
             Ok(Device::Serial(serial)) => Ok(Some(serial)),
-            _ => Err(wrong("a serial number of 1 to 64 bytes", serial)),
+            _ => Err(wrong("a serial number of 1 to 64 bytes", text)),
         });
-    edit.variables
-        .keys()
-        .try_for_each(|name| variables::check_name(name))
-        .map_err(invalid)?;
+    for name in edit.variables.keys() {
+        variables::check_name(name).map_err(invalid)?;
+    }
     Ok(Edit {
         name: name.transpose()?,
         macs: macs.transpose()?,
@@ -81,7 +74,7 @@ pub(super) fn edit(edit: DeviceEdit) -> Result<Edit, FileError> {
     })
 }
 
-pub(super) fn terms<T>(stated: &OnTerms<T>, is_once: bool) -> Result<Terms, FileError> {
+pub(super) fn terms<T>(stated: &OnTerms<T>, is_once: bool) -> Outcome<Terms> {
     match (is_once, stated.install_before_unix_ms, stated.every_boot) {
         (false, Some(_), _) => Err(invalid("a deadline is for an installation, so it needs `once`")),
         (true, _, true) => Err(invalid("`everyBoot` contradicts `once`")),
@@ -92,17 +85,14 @@ pub(super) fn terms<T>(stated: &OnTerms<T>, is_once: bool) -> Result<Terms, File
     }
 }
 
-pub(super) fn digest(digest: String) -> Result<String, FileError> {
+pub(super) fn digest(digest: String) -> Outcome<String> {
     match digest.len() <= DIGEST_BYTES_MAX {
         true => Ok(digest),
         false => Err(invalid(format!("a digest has at most {DIGEST_BYTES_MAX} bytes"))),
     }
 }
 
-pub(super) fn declared_device(
-    name: String,
-    device: api::DeclaredDevice,
-) -> Result<DeclaredDevice, FileError> {
+pub(super) fn declared_device(name: String, device: api::DeclaredDevice) -> Outcome<DeclaredDevice> {
     let is_default = name == Device::Default.to_string();
     let checked = edit(DeviceEdit {
         name: (!is_default).then(|| name.clone()),
@@ -132,7 +122,7 @@ pub(super) fn declared_device(
     })
 }
 
-fn action(edit: &DeviceEdit) -> Result<Action, FileError> {
+fn action(edit: &DeviceEdit) -> Outcome<Action> {
     let target = edit.profile.as_deref().map(|profile| match (profile, edit.once) {
         ("local", false) => Ok(Target::Local),
         ("raspberry-pi", false) => Ok(Target::RaspberryPi),
@@ -157,7 +147,7 @@ fn action(edit: &DeviceEdit) -> Result<Action, FileError> {
     }
 }
 
-pub(super) fn profile(profile: BootProfile) -> Result<Profile, FileError> {
+pub(super) fn profile(profile: BootProfile) -> Outcome<Profile> {
     check_files(&profile)?;
     let loader = match profile.loader.as_deref() {
         None | Some("ipxe") => Loader::Ipxe,
@@ -205,7 +195,7 @@ pub(super) fn profile(profile: BootProfile) -> Result<Profile, FileError> {
 }
 
 /// The names appear in scripts, so they may contain nothing that a loader would interpret.
-fn check_files(profile: &BootProfile) -> Result<(), FileError> {
+fn check_files(profile: &BootProfile) -> Outcome<()> {
     let templates = profile.files.values().filter(|file| file.template).count();
     if profile.files.len() > FILES_MAX || templates > TEMPLATES_MAX || profile.initrds.len() > INITRDS_MAX {
         return Err(invalid(format!(
@@ -214,11 +204,8 @@ fn check_files(profile: &BootProfile) -> Result<(), FileError> {
     }
     let is_part = |part: &str| !matches!(part, "" | "." | "..") && part.chars().all(is_name_character);
     let attached = profile.files.iter().flat_map(|(name, file)| [name, &file.stored]);
-    for name in attached
-        .chain(&profile.kernel)
-        .chain(&profile.initrds)
-        .chain(&profile.script)
-    {
+    let started = profile.kernel.iter().chain(&profile.initrds);
+    for name in attached.chain(started).chain(&profile.script) {
         if [PROFILE_SCRIPT, ONCE_SCRIPT].contains(&name.as_str()) {
             return Err(invalid(format!(
                 "the server generates the profile's `{name}`: rename that file"
@@ -236,7 +223,7 @@ fn check_files(profile: &BootProfile) -> Result<(), FileError> {
 }
 
 /// The file for a command line that is a template. Any other is checked here.
-fn cmdline_template(cmdline: &str) -> Result<Option<String>, FileError> {
+fn cmdline_template(cmdline: &str) -> Outcome<Option<String>> {
     if cmdline.len() > CMDLINE_TEMPLATE_BYTES_MAX {
         return Err(invalid(format!(
             "the command line has more than {CMDLINE_TEMPLATE_BYTES_MAX} bytes"
@@ -245,8 +232,6 @@ fn cmdline_template(cmdline: &str) -> Result<Option<String>, FileError> {
     if !script::is_template(cmdline) {
         return cmdline.parse::<Cmdline>().map(|_| None).map_err(invalid);
     }
-    Ok(Some(format!(
-        "{:.12}-cmdline.j2",
-        ContentHash::of(cmdline.as_bytes()).to_string()
-    )))
+    let content = ContentHash::of(cmdline.as_bytes());
+    Ok(Some(stored_name(content, "cmdline.j2")))
 }

@@ -26,36 +26,26 @@ pub(super) struct Stages {
 
 impl Stages {
     pub(super) fn of(history: &History) -> Self {
-        let mut local = Vec::new();
-        let by_mac = history.devices().into_iter().filter_map(|device| {
-            let (stage, reason) = match stage::of(&device.requests)? {
-                Stage::Offered => ("offered", String::new()),
-                Stage::Loading => ("loading", String::new()),
-                Stage::Started => ("started", String::new()),
+        let mut stages = Self::default();
+        for device in history.devices() {
+            let (Some(stage), Some(last)) = (stage::of(&device.requests), device.requests.last()) else {
+                continue;
+            };
+            let (word, reason) = match &stage {
+                Stage::Offered => ("offered", ""),
+                Stage::Loading => ("loading", ""),
+                Stage::Started => ("started", ""),
                 Stage::Local => {
-                    local.extend(
-                        device
-                            .requests
-                            .iter()
-                            .rev()
-                            .find_map(|request| identity_in(&request.name)),
-                    );
-                    ("local", String::new())
+                    let names = device.requests.iter().rev().map(|own| own.name.as_str());
+                    stages.local.extend(names.filter_map(identity_in).take(1));
+                    ("local", "")
                 }
-                Stage::Failed(reason) => ("failed", reason),
+                Stage::Failed(reason) => ("failed", reason.as_str()),
             };
-            let stage = BootStage {
-                stage: stage.to_owned(),
-                reason,
-                unix_ms: device.requests.last()?.unix_ms,
-            };
-            Some((device.mac?, stage))
-        });
-        Self {
-            by_mac: by_mac.collect(),
-            local,
-            ..Self::default()
+            let stage = shown(word, reason, last.unix_ms);
+            stages.by_mac.extend(device.mac.map(|mac| (mac, stage)));
         }
+        stages
     }
 
     /// Marks the machines whose identifiers disagree with the records. A correction of these thus clears the mark.
@@ -78,44 +68,28 @@ impl Stages {
         inventory: &Inventory,
         (name, record): (&DeviceName, &DeviceRecord),
     ) -> BootDevice {
-        let with = |wanted: Origin| {
-            let identifiers = record.identifiers.iter().filter(|(_, origin)| **origin == wanted);
-            identifiers.map(|(device, _)| device.to_string()).collect()
-        };
+        let with = |origin| record.identifiers_of(origin).map(Device::to_string).collect();
         let stages = record.identifiers.keys().filter_map(|device| match device {
             Device::Mac(mac) => self.by_mac.get(mac),
             _ => None,
         });
-        let mut stage = stages
-            .chain(self.conflicts.get(name))
-            .max_by_key(|stage| stage.unix_ms)
-            .cloned();
-        let mut assigned = record
-            .assignment
-            .as_ref()
-            .map(|own| assignment(own, inventory.hold(record)));
+        let stages = stages.chain(self.conflicts.get(name));
+        let mut stage = stages.max_by_key(|stage| stage.unix_ms).cloned();
+        let seen_ms = stage.as_ref().map_or(0, |stage| stage.unix_ms);
+        let own = record.assignment.as_ref();
+        let mut assigned = own.map(|own| assignment(own, inventory.hold(record)));
         if let Some(order) = assigned.as_mut().filter(|_| record.has_expired()) {
-            stage = Some(BootStage {
-                stage: "expired".to_owned(),
-                reason: format!("the deadline of {} (once) has passed", order.profile),
-                unix_ms: stage.map_or(0, |stage| stage.unix_ms),
-            });
+            let reason = format!("the deadline of {} (once) has passed", order.profile);
+            stage = Some(shown("expired", &reason, seen_ms));
             (order.profile, order.once) = (Target::Local.to_string(), false);
         }
-        let has_started = record
-            .assignment
-            .as_ref()
-            .is_some_and(|own| own.started.is_some());
+        let has_started = own.is_some_and(|own| own.started.is_some());
         if let Some(end) = record.installation.end.filter(|_| has_started) {
             let (word, reason) = match end.is_done {
                 true => ("installed", ""),
                 false => ("failed", "the installer has reported a failure"),
             };
-            stage = Some(BootStage {
-                stage: word.to_owned(),
-                reason: reason.to_owned(),
-                unix_ms: stage.map_or(0, |stage| stage.unix_ms).max(end.unix_ms),
-            });
+            stage = Some(shown(word, reason, seen_ms.max(end.unix_ms)));
         }
         let declaration = inventory.declarations().device(name);
         BootDevice {
@@ -194,6 +168,14 @@ impl Stages {
     }
 }
 
+fn shown(stage: &str, reason: &str, unix_ms: u64) -> BootStage {
+    BootStage {
+        stage: stage.to_owned(),
+        reason: reason.to_owned(),
+        unix_ms,
+    }
+}
+
 fn is_failure(stage: &BootStage) -> bool {
     matches!(stage.stage.as_str(), "failed" | "conflict")
 }
@@ -219,12 +201,13 @@ pub(super) fn profile(profile: &Profile) -> BootProfile {
         };
         (name.clone(), attached)
     });
-    let shown = BootProfile {
-        loader: Some(match &profile.loader {
-            Loader::Ipxe => "ipxe".to_owned(),
-            Loader::Shim => "shim".to_owned(),
-            Loader::File(file) => file.clone(),
-        }),
+    let loader = match &profile.loader {
+        Loader::Ipxe => "ipxe",
+        Loader::Shim => "shim",
+        Loader::File(file) => file,
+    };
+    let mut shown = BootProfile {
+        loader: Some(loader.to_owned()),
         files: files.collect(),
         unnamed: profile.is_unnamed,
         ..BootProfile::default()
@@ -235,16 +218,9 @@ pub(super) fn profile(profile: &Profile) -> BootProfile {
             initrds,
             cmdline,
             ..
-        } => BootProfile {
-            kernel: Some(kernel),
-            initrds,
-            cmdline,
-            ..shown
-        },
-        Start::Script(script) => BootProfile {
-            script: Some(script),
-            ..shown
-        },
-        Start::Nothing => shown,
+        } => (shown.kernel, shown.initrds, shown.cmdline) = (Some(kernel), initrds, cmdline),
+        Start::Script(script) => shown.script = Some(script),
+        Start::Nothing => {}
     }
+    shown
 }

@@ -22,8 +22,7 @@ impl Attached {
     pub(super) async fn add(&mut self, given: &str) -> anyhow::Result<()> {
         if !Path::new(given).is_dir() {
             let input = Input::open_maybe_empty(given).await?;
-            let name = input.name().to_owned();
-            return self.insert(&name, input);
+            return self.insert(&input.name.clone(), input);
         }
         let (mut pending, mut count) = (vec![String::new()], 0);
         while let Some(prefix) = pending.pop() {
@@ -48,10 +47,7 @@ impl Attached {
     /// Adds a file. The same content may be added twice.
     pub(super) fn insert(&mut self, name: &str, input: Input) -> anyhow::Result<()> {
         let name = requested_name(name);
-        let is_free = self
-            .0
-            .get(name)
-            .is_none_or(|known| known.sha256() == input.sha256());
+        let is_free = self.0.get(name).is_none_or(|known| known.sha256 == input.sha256);
         ensure!(is_free, "two different attached files are named {name}");
         self.0.insert(name.to_owned(), input);
         Ok(())
@@ -59,7 +55,7 @@ impl Attached {
 }
 
 pub(super) fn is_template(input: &Input) -> bool {
-    input.name().ends_with(TEMPLATE_EXTENSION)
+    input.name.ends_with(TEMPLATE_EXTENSION)
 }
 
 pub(super) fn requested_name(name: &str) -> &str {

@@ -39,10 +39,8 @@ impl Loaders {
                 fs::metadata(&file).is_ok_and(|file| file.is_file() && file.len() <= LOADER_BYTES_MAX);
             if is_usable && (is_bios || is_uefi) {
                 let build = fs::read(&file).with_context(|| format!("reading {}", file.display()))?;
-                if let Some(platform) = is_bios
-                    .then_some(Platform::Bios)
-                    .or_else(|| program::platform(&build))
-                {
+                let bios = is_bios.then_some(Platform::Bios);
+                if let Some(platform) = bios.or_else(|| program::platform(&build)) {
                     builds.entry(platform).or_insert(build);
                 }
             }
@@ -62,12 +60,10 @@ impl Loaders {
 
     /// Fails unless this machine or the group has a build.
     pub(super) fn require(&self, stored: &BootFiles<'_>) -> anyhow::Result<()> {
-        let lacks =
-            |platform: &Platform| !self.builds.contains_key(platform) && !stored.has(platform.loader());
+        let has = |own: &Platform| self.builds.contains_key(own) || stored.has(own.loader());
+        let platforms = [Platform::Bios, Platform::UefiX64, Platform::UefiArm64];
         ensure!(
-            ![Platform::Bios, Platform::UefiX64, Platform::UefiArm64]
-                .iter()
-                .all(lacks),
+            platforms.iter().any(has),
             "iPXE is missing: install the package `ipxe` (Fedora: `ipxe-bootimgs`), or name a directory with --loaders"
         );
         Ok(())
@@ -76,10 +72,7 @@ impl Loaders {
     pub(super) async fn store(&self, stored: &BootFiles<'_>) -> anyhow::Result<()> {
         for (platform, build) in &self.builds {
             if self.is_chosen || !stored.has(platform.loader()) {
-                stored.update(platform.loader(), build).await?;
-                stored
-                    .changes
-                    .say(format_args!("stored iPXE as {}", platform.loader()))?;
+                stored.update("iPXE", platform.loader(), build).await?;
             }
         }
         Ok(())

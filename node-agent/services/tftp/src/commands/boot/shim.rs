@@ -14,6 +14,7 @@ use super::attached::Attached;
 use super::input::Input;
 use super::loaders::{LOADER_BYTES_MAX, entries, name_of};
 use super::{BootFiles, own_addresses, program};
+use crate::commands::unless_missing;
 
 /// Where the packages of Debian and Ubuntu install the signed programs, and where Fedora's do.
 const SYSTEM_DIRS: [&str; 3] = ["/usr/lib/shim", "/usr/lib/grub", "/boot/efi/EFI"];
@@ -53,9 +54,9 @@ impl SecureBoot {
         if !script::is_template(cmdline) {
             grub::words(cmdline)?;
         }
-        let head = read_head(kernel.path()).with_context(|| format!("reading {}", kernel.name()))?;
+        let head = read_head(&kernel.path).with_context(|| format!("reading {}", kernel.name))?;
         if program::platform(&head).is_some() && !program::is_signed(&head) {
-            let name = base::printable(kernel.name());
+            let name = base::printable(&kernel.name);
             writeln!(
                 output::stderr(),
                 "warning: {name} is not signed, so Secure Boot will refuse it"
@@ -68,11 +69,8 @@ impl SecureBoot {
         });
         let grub_name =
             grub::program(platform).context("--loader shim needs a kernel for x86-64 or arm64")?;
-        let dirs = chosen.map_or_else(
-            || SYSTEM_DIRS.map(PathBuf::from).to_vec(),
-            |dir| vec![dir.to_owned()],
-        );
-        let files = files_below(dirs);
+        let dirs = chosen.map_or_else(|| SYSTEM_DIRS.map(Path::new).to_vec(), |dir| vec![dir]);
+        let files = files_below(dirs.into_iter().map(Path::to_owned).collect());
         for (name, patterns) in [(grub::SHIM, &SHIM_NAMES[..]), (grub_name, &GRUB_NAMES)] {
             if !attached.0.contains_key(name) {
                 let found = find(&files, patterns, platform).with_context(|| {
@@ -84,7 +82,7 @@ impl SecureBoot {
                 attached.insert(name, Input::open(&found.to_string_lossy()).await?)?;
             }
         }
-        let path = attached.0[grub_name].path();
+        let path = &attached.0[grub_name].path;
         ensure!(
             fs::metadata(path)?.len() <= LOADER_BYTES_MAX,
             "{grub_name} is too large to be GRUB"
@@ -95,13 +93,9 @@ impl SecureBoot {
             "this {grub_name} cannot use TFTP: use the build for networks, such as grubnetx64.efi.signed"
         );
         let prefix = program::grub_prefix(&build).and_then(|prefix| prefix.strip_prefix('/'));
-        Ok(Self {
-            config: prefix.map(|prefix| {
-                format!("{prefix}/{}", grub::CONFIG)
-                    .trim_start_matches('/')
-                    .to_owned()
-            }),
-        })
+        let config = prefix.map(|prefix| format!("{prefix}/{}", grub::CONFIG));
+        let config = config.map(|name| name.trim_start_matches('/').to_owned());
+        Ok(Self { config })
     }
 
     /// Stores GRUB's first configuration, unless the group has one, and prints what the administrator must add.
@@ -109,10 +103,9 @@ impl SecureBoot {
         if let Some(name) = &self.config {
             match read_config(stored, name).await? {
                 None => {
-                    stored.update(name, grub::entry().as_bytes()).await?;
                     stored
-                        .changes
-                        .say(format_args!("stored GRUB's configuration as {name}"))?;
+                        .update("GRUB's configuration", name, grub::entry().as_bytes())
+                        .await?
                 }
                 Some(text) if text.lines().any(|line| line.trim() == grub::ENTRY_LINE) => {}
                 Some(_) => writeln!(
@@ -142,12 +135,9 @@ impl SecureBoot {
 
 /// The start of a file of the group; `None` if there is no such file.
 async fn read_config(stored: &BootFiles<'_>, name: &str) -> anyhow::Result<Option<String>> {
-    let response = stored.leader.ask(|client, _| async move {
-        match client.get_file(name).await {
-            Err(error) if error.is_not_found() => Ok(None),
-            response => response.map(Some),
-        }
-    });
+    let response = stored
+        .leader
+        .ask(|client, _| async move { unless_missing(client.get_file(name).await) });
     let Some(response) = response.await.with_context(|| format!("reading {name}"))? else {
         return Ok(None);
     };
@@ -163,11 +153,8 @@ async fn read_config(stored: &BootFiles<'_>, name: &str) -> anyhow::Result<Optio
 fn files_below(mut level: Vec<PathBuf>) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for _ in 0..DEPTH_MAX {
-        level = level
-            .iter()
-            .flat_map(|dir| entries(dir))
-            .take(ENTRIES_MAX)
-            .collect();
+        let below = level.iter().flat_map(|dir| entries(dir));
+        level = below.take(ENTRIES_MAX).collect();
         level.sort();
         files.extend(level.iter().filter(|file| file.is_file()).cloned());
     }

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use admin_client::leader::Leader;
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail};
 use cli::change::Changes;
 use futures::stream;
 use operator_api::admin::Difference;
 use operator_api::admin::boot::{BootProfile, Marked};
-use sha2::{Digest as _, Sha256};
+use tftp_core::state::ContentHash;
 
 use super::attached::requested_name;
 use super::input::Input;
-use crate::commands::files;
+use crate::commands::{files, unless_missing};
 
 /// A group's boot files, as they were when the command started.
 pub(crate) struct BootFiles<'a> {
@@ -24,13 +24,8 @@ pub(crate) struct BootFiles<'a> {
 
 impl<'a> BootFiles<'a> {
     pub(crate) async fn read(leader: Leader, changes: &'a Changes) -> anyhow::Result<Self> {
-        let files = leader
-            .ask(|client, _| async move { client.files().await })
-            .await?;
-        let files = files
-            .into_iter()
-            .filter(|file| file.path.starts_with(tftp_server::boot::ROOT));
-        let files = files.map(|file| (file.path, file.sha256)).collect();
+        let files = files::with_prefix(&leader, tftp_server::boot::ROOT).await?;
+        let files = files.into_iter().map(|file| (file.path, file.sha256)).collect();
         Ok(Self {
             leader,
             changes,
@@ -43,37 +38,25 @@ impl<'a> BootFiles<'a> {
     }
 
     /// Notes whether the group has other content under this name. Returns whether the file must be uploaded.
-    fn is_needed(&self, name: &str, sha256: &str) -> bool {
-        let (stored, new) = (self.files.get(name).cloned(), Some(sha256.to_owned()));
-        let differs = stored != new;
-        self.changes
-            .note(differs.then(|| Difference::new(&format!("file {name}"), "sha256", stored, new)));
-        differs && !self.changes.check
+    fn is_needed(&self, name: &str, content: ContentHash) -> bool {
+        let stored = self.files.get(name).map(String::as_str);
+        let difference = files::difference(name, stored, Some(&content.to_string()));
+        self.changes.are_due(difference)
     }
 
     /// Stores a profile's record. Returns whether the group had a profile of this name.
     pub(super) async fn put_profile(&self, name: &str, new: &Marked<BootProfile>) -> anyhow::Result<bool> {
-        let former = self.leader.ask(|client, _| async move {
-            match client.boot_profile(name).await {
-                Err(error) if error.is_not_found() => Ok(None),
-                found => found.map(Some),
-            }
-        });
+        let leader = &self.leader;
+        let former = leader.ask(|client, _| async move { unless_missing(client.boot_profile(name).await) });
         let former = former.await?;
         // The group keeps the mark for the profile's name.
         let installs = new.installs || former.as_ref().is_some_and(|own| own.installs);
-        let before = former
-            .as_ref()
-            .map(|own| fields(&own.profile, own.installs))
-            .unwrap_or_default();
-        self.changes.note(Difference::between(
-            &format!("profile {name}"),
-            &before,
-            &fields(&new.profile, installs),
-        ));
+        let before = former.as_ref().map(|own| fields(&own.profile, own.installs));
+        let (of, after) = (format!("profile {name}"), fields(&new.profile, installs));
+        self.changes
+            .note(Difference::between(&of, &before.unwrap_or_default(), &after));
         if !self.changes.check {
-            let put = self
-                .leader
+            let put = leader
                 .ask(|client, _| async move { client.put_boot_profile(name, new).await })
                 .await?;
             self.changes.say(format_args!("stored the profile {name}"))?;
@@ -84,43 +67,35 @@ impl<'a> BootFiles<'a> {
         Ok(former.is_some())
     }
 
-    /// Stores a small file, unless the group had it already.
-    pub(crate) async fn update(&self, name: &str, content: &[u8]) -> anyhow::Result<()> {
-        if !self.is_needed(name, &hex::encode(Sha256::digest(content))) {
-            return Ok(());
+    /// Stores a small file, unless the group had it already, and says `what` the group now has.
+    pub(crate) async fn update(&self, what: &str, name: &str, content: &[u8]) -> anyhow::Result<()> {
+        if self.is_needed(name, ContentHash::of(content)) {
+            let stored = self.leader.ask(|client, _| async move {
+                let body = stream::iter([Ok(content.to_vec().into())]);
+                client.put_file(name, None, content.len() as u64, body).await
+            });
+            stored.await.with_context(|| format!("storing {name}"))?;
         }
-        let stored = self.leader.ask(|client, _| async move {
-            let body = stream::iter([Ok(content.to_vec().into())]);
-            client.put_file(name, None, content.len() as u64, body).await
-        });
-        stored.await.map(drop).with_context(|| format!("storing {name}"))
+        Ok(self.changes.say(format_args!("stored {what} as {name}"))?)
     }
 
     /// Stores a profile's file in `directory`, unless the group had it already.
     pub(super) async fn upload(&self, directory: &str, input: &Input) -> anyhow::Result<()> {
         let name = format!("{directory}{}", input.stored_name());
-        if !self.is_needed(&name, input.sha256()) {
-            return Ok(());
+        if self.is_needed(&name, input.sha256) {
+            let stored = files::store(&self.leader, &input.path, &name, Default::default()).await?;
+            if stored.file.sha256 != input.sha256.to_string() {
+                files::remove(&self.leader, &name, None).await?;
+                bail!("{} changed while it was stored", input.path.display());
+            }
         }
-        let file = files::put(&self.leader, input.path(), &name, None).await?;
-        if file.sha256 != input.sha256() {
-            files::remove(&self.leader, &name, None).await?;
-        }
-        ensure!(
-            file.sha256 == input.sha256(),
-            "{} changed while it was stored",
-            input.path().display()
-        );
         Ok(())
     }
 }
 
 fn fields(profile: &BootProfile, installs: bool) -> BTreeMap<String, String> {
     let fields = [
-        (
-            "loader",
-            profile.loader.clone().unwrap_or_else(|| "ipxe".to_owned()),
-        ),
+        ("loader", profile.loader.as_deref().unwrap_or("ipxe").into()),
         ("kernel", profile.kernel.clone().unwrap_or_default()),
         ("initrds", profile.initrds.join(" ")),
         ("cmdline", profile.cmdline.clone()),

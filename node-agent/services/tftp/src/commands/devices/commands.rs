@@ -12,7 +12,7 @@ use operator_api::admin::boot::{BootDevice, DeviceAction, DeviceEdit, Selection}
 use operator_api::config::ServiceKind;
 use tftp_server::boot::inventory::DeviceName;
 
-use super::{Editor, edits, import, list, note_unchanged, time, warn_of_waiting};
+use super::{apply, edits, import, list, note_unchanged, records, time, warn_of_waiting};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -127,11 +127,7 @@ impl Command {
                     render(&shown)
                 }
             }
-            Self::Set(mut args) => {
-                let changes = std::mem::take(&mut args.changes);
-                Editor::new(&leader, &changes).apply(&[args.into_edit()]).await?;
-                return changes.finish();
-            }
+            Self::Set(args) => return args.run(&leader).await,
             Self::Import { sheet, changes } => return import::run(&leader, &sheet, &changes).await,
             Self::Export => super::export::sheet(&list(&leader, Selection::All).await?)?,
             Self::Resume {
@@ -165,21 +161,13 @@ async fn remove(leader: &Leader, devices: Vec<DeviceName>, changes: &Changes) ->
     let mut known = Vec::new();
     for device in devices {
         let name = &device.to_string();
-        let is_found = leader.ask(|client, _| async move {
-            match client.boot_device(name).await {
-                Err(error) if error.is_not_found() => Ok(false),
-                found => found.map(|_| true),
-            }
-        });
         // An identifier without a record may have a stored script.
-        match matches!(device, DeviceName::Identifier(_)) || is_found.await? {
+        match matches!(device, DeviceName::Identifier(_)) || records::find(leader, name).await?.is_some() {
             true => known.push(device),
             false => writeln!(output::stderr(), "note: {name} is no device")?,
         }
     }
-    let edited = Editor::new(leader, changes)
-        .apply(&edits(&known, DeviceAction::Remove))
-        .await?;
+    let edited = apply(leader, &edits(&known, DeviceAction::Remove), changes).await?;
     note_unchanged(&edited, "is no device")?;
     changes.finish()
 }
@@ -192,50 +180,35 @@ async fn resume(
 ) -> anyhow::Result<ExitCode> {
     if all {
         let waiting = list(leader, Selection::Waiting).await?;
-        devices = waiting
-            .iter()
-            .map(|device| device.name.parse())
-            .collect::<Result<_, _>>()?;
+        let names = waiting.iter().map(|device| device.name.parse());
+        devices = names.collect::<Result<_, _>>()?;
     }
-    let (editor, edits) = (
-        Editor::new(leader, changes),
-        edits(&devices, DeviceAction::Resume),
-    );
-    let unknown = editor
-        .send(&edits, true)
-        .await?
-        .into_iter()
-        .find(|edited| !edited.existed);
-    if let Some(unknown) = unknown {
-        bail!(
-            "there is no device {}, so nothing was changed",
-            base::printable(&unknown.name)
-        );
+    let edits = edits(&devices, DeviceAction::Resume);
+    let tried = records::send(leader, &edits, true).await?;
+    if let Some(unknown) = tried.iter().find(|edited| !edited.existed) {
+        let name = base::printable(&unknown.name);
+        bail!("there is no device {name}, so nothing was changed");
     }
-    note_unchanged(&editor.apply(&edits).await?, "has no one-time boot that waits")?;
+    let edited = apply(leader, &edits, changes).await?;
+    note_unchanged(&edited, "has no one-time boot that waits")?;
     changes.finish()
 }
 
 impl SetArgs {
-    fn into_edit(self) -> DeviceEdit {
-        let set = self
-            .variables
-            .into_iter()
-            .map(|(name, value)| (name, Some(value)));
-        DeviceEdit {
+    async fn run(self, leader: &Leader) -> anyhow::Result<ExitCode> {
+        let unset = self.unset.into_iter().map(|name| (name, None));
+        let set = self.variables.into_iter().map(|(name, text)| (name, Some(text)));
+        let edit = DeviceEdit {
             device: self.device.to_string(),
             name: self.name,
             macs: (!self.macs.is_empty()).then_some(self.macs),
             uuid: self.uuid,
             serial: self.serial,
-            variables: self
-                .unset
-                .into_iter()
-                .map(|name| (name, None))
-                .chain(set)
-                .collect(),
+            variables: unset.chain(set).collect(),
             ..DeviceEdit::default()
-        }
+        };
+        apply(leader, &[edit.into()], &self.changes).await?;
+        self.changes.finish()
     }
 }
 
@@ -263,19 +236,14 @@ fn render(device: &BootDevice) -> String {
     rows.push(row("boots", device.boots()));
     if let Some(assignment) = &device.assignment {
         rows.push(row("generation", assignment.generation.to_string()));
-        rows.extend(
-            assignment
-                .started_unix_ms
-                .map(|started| row("started (UTC)", time(started))),
-        );
+        let started = assignment.started_unix_ms;
+        rows.extend(started.map(|started| row("started (UTC)", time(started))));
     }
     rows.extend((device.installation > 0).then(|| row("installation", device.installation.to_string())));
-    rows.extend(device.end.map(|end| {
-        row(
-            if end.done { "done (UTC)" } else { "failed (UTC)" },
-            time(end.unix_ms),
-        )
-    }));
+    if let Some(end) = device.end {
+        let field = if end.done { "done (UTC)" } else { "failed (UTC)" };
+        rows.push(row(field, time(end.unix_ms)));
+    }
     rows.push(row("stage", progress(device)));
     rows.extend(device.problem.clone().map(|problem| row("problem", problem)));
     let variables = device.variables.iter().flatten();

@@ -1,6 +1,6 @@
 //! `quorate-agent devices export`: prints the devices as a sheet that `devices import` reads.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::{Context, ensure};
 use operator_api::admin::boot::BootDevice;
@@ -17,26 +17,17 @@ pub(super) fn sheet(devices: &[BootDevice]) -> anyhow::Result<String> {
         .collect::<Option<_>>()
         .context("reading the devices' variables needs a token")?;
     let names = BTreeSet::from_iter(variables.iter().flat_map(|own| own.keys()).map(String::as_str));
-    let mut text = line(
-        ["name", "mac", "uuid", "serial"]
-            .into_iter()
-            .chain(names.iter().copied()),
-    );
+    let header = ["name", "mac", "uuid", "serial"].into_iter();
+    let mut text = line(header.chain(names.iter().copied()));
     for (device, own) in devices.iter().zip(&variables) {
-        let (fixed, values) = (
-            cells(device),
-            names.iter().map(|name| own.get(*name).map_or("", String::as_str)),
-        );
-        text += &line(fixed.iter().map(String::as_str).chain(values));
+        let values = names.iter().map(|name| own.get(*name).map_or("", String::as_str));
+        text += &line(cells(device).iter().map(String::as_str).chain(values));
     }
     let read = Sheet::parse(text.clone().into()).and_then(|sheet| import::edits(&sheet));
     for (row, own) in read.context(NO_SHEET)?.iter().zip(variables) {
-        let read: &BTreeMap<_, _> = &row.variables;
-        if let Some((name, _)) = own
-            .iter()
-            .find(|(name, value)| read.get(*name).and_then(Option::as_ref) != Some(value))
-        {
-            anyhow::bail!(
+        for (name, value) in own {
+            ensure!(
+                row.variables.get(name).and_then(Option::as_ref) == Some(value),
                 "{NO_SHEET}: an import would change the variable `{name}` of {}",
                 base::printable(&row.device)
             );

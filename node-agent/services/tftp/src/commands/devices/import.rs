@@ -11,7 +11,6 @@ use operator_api::admin::boot::{DeviceEdit, Selection};
 use tftp_server::boot::inventory::DeviceName;
 use tftp_server::boot::{Device, Mac};
 
-use super::Editor;
 use crate::commands::sheet::{Row, Sheet};
 
 /// What a column holds.
@@ -29,12 +28,8 @@ enum Column {
 pub(super) async fn run(leader: &Leader, path: &Path, changes: &Changes) -> anyhow::Result<ExitCode> {
     let sheet = Sheet::read(path)?;
     let edits = edits(&sheet).with_context(|| format!("reading {}", path.display()))?;
-    let known = BTreeSet::from_iter(
-        super::list(leader, Selection::All)
-            .await?
-            .into_iter()
-            .map(|device| device.name),
-    );
+    let known = super::list(leader, Selection::All).await?;
+    let known = BTreeSet::from_iter(known.into_iter().map(|device| device.name));
     for (row, edit) in sheet.rows.iter().zip(&edits) {
         let is_name = matches!(edit.device.parse(), Ok(DeviceName::Given(_)));
         let has_identifier = edit.macs.is_some() || edit.uuid.is_some() || edit.serial.is_some();
@@ -46,16 +41,12 @@ pub(super) async fn run(leader: &Leader, path: &Path, changes: &Changes) -> anyh
             edit.device
         );
     }
-    let edited = Editor::new(leader, changes).apply(&edits).await?;
-    let new = edited.iter().filter(|edited| !edited.existed).count();
-    let changed = edited
-        .iter()
-        .filter(|edited| edited.existed && !edited.changes.is_empty())
-        .count();
-    changes.say(format_args!(
-        "{} devices: {new} new, {changed} changed",
-        edited.len()
-    ))?;
+    let edits = Vec::from_iter(edits.into_iter().map(Into::into));
+    let edited = super::apply(leader, &edits, changes).await?;
+    let (all, known) = (edited.len(), edited.iter().filter(|edited| edited.existed));
+    let new = all - known.clone().count();
+    let changed = known.filter(|edited| !edited.changes.is_empty()).count();
+    changes.say(format_args!("{all} devices: {new} new, {changed} changed"))?;
     changes.finish()
 }
 
@@ -76,11 +67,9 @@ impl Column {
 }
 
 pub(super) fn edits(sheet: &Sheet) -> anyhow::Result<Vec<DeviceEdit>> {
-    let has = |wanted| sheet.columns().any(|name| Column::of(name) == wanted);
+    let identifies = |name| !matches!(Column::of(name), Column::Assignment | Column::Variable);
     ensure!(
-        [Column::Name, Column::Macs, Column::Uuid, Column::Serial]
-            .into_iter()
-            .any(has),
+        sheet.columns().any(identifies),
         "no column identifies the devices: call one `mac`, `uuid`, `serial` or `name`. The columns are: {}",
         Vec::from_iter(sheet.columns()).join(", ")
     );
@@ -97,16 +86,9 @@ pub(super) fn edits(sheet: &Sheet) -> anyhow::Result<Vec<DeviceEdit>> {
     for row in &sheet.rows {
         let (edit, keys) = edit(sheet, row).with_context(|| format!("line {}", row.line))?;
         for key in keys {
-            if let Some(earlier) = lines
-                .insert(key.clone(), row.line)
-                .filter(|line| *line != row.line)
-            {
-                bail!(
-                    "lines {earlier} and {} both have {}",
-                    row.line,
-                    base::printable(&key.to_string())
-                );
-            }
+            let (line, earlier) = (row.line, *lines.entry(key.clone()).or_insert(row.line));
+            let key = base::printable(&key.to_string());
+            ensure!(earlier == line, "lines {earlier} and {line} both have {key}");
         }
         edits.push(edit);
     }
@@ -121,11 +103,10 @@ fn edit(sheet: &Sheet, row: &Row) -> anyhow::Result<(DeviceEdit, Vec<DeviceName>
         match Column::of(name) {
             Column::Variable => drop(edit.variables.insert(variable(name), Some(cell.to_owned()))),
             _ if cell.is_empty() => {}
-            Column::Name => keys.push(
-                cell.parse()
-                    .ok()
-                    .with_context(|| wrong("a name of letters, digits, `-`, `_` or `.`"))?,
-            ),
+            Column::Name => {
+                let name = cell.parse().ok();
+                keys.push(name.with_context(|| wrong("a name of letters, digits, `-`, `_` or `.`"))?);
+            }
             Column::Macs => {
                 for mac in cell.split([',', ';', ' ', '\n']).filter(|mac| !mac.is_empty()) {
                     let parsed =
@@ -135,43 +116,26 @@ fn edit(sheet: &Sheet, row: &Row) -> anyhow::Result<(DeviceEdit, Vec<DeviceName>
                 }
             }
             Column::Uuid => {
-                let uuid = cell
-                    .parse()
-                    .ok()
-                    .filter(|device| matches!(device, Device::Uuid(_)));
-                keys.push(DeviceName::Identifier(uuid.with_context(|| wrong("a UUID"))?));
-                edit.uuid = Some(cell.to_owned());
+                let uuid = cell.parse().ok().filter(|own| matches!(own, Device::Uuid(_)));
+                let uuid = uuid.with_context(|| wrong("a UUID"))?;
+                edit.uuid = (!uuid.is_placeholder()).then(|| cell.to_owned());
+                keys.push(DeviceName::Identifier(uuid));
             }
             Column::Serial => {
-                keys.push(
-                    format!("serial:{cell}")
-                        .parse()
-                        .ok()
-                        .with_context(|| wrong("a serial number"))?,
-                );
-                edit.serial = Some(cell.to_owned());
+                let serial = format!("serial:{cell}").parse::<Device>().ok();
+                let serial = serial.with_context(|| wrong("a serial number"))?;
+                edit.serial = (!serial.is_placeholder()).then(|| cell.to_owned());
+                keys.push(DeviceName::Identifier(serial));
             }
             Column::Assignment => bail!(
                 "a sheet orders nothing: remove the column `{name}`, and run `quorate-agent profiles assign PROFILE DEVICE... [--once]`"
             ),
         }
     }
-    let is_placeholder =
-        |key: &DeviceName| matches!(key, DeviceName::Identifier(device) if device.is_placeholder());
-    keys.retain(|key| !is_placeholder(key));
-    edit.uuid
-        .take_if(|uuid| uuid.parse().is_ok_and(|key| is_placeholder(&key)));
-    edit.serial.take_if(|serial| {
-        format!("serial:{serial}")
-            .parse()
-            .is_ok_and(|key| is_placeholder(&key))
-    });
+    keys.retain(|key| !matches!(key, DeviceName::Identifier(device) if device.is_placeholder()));
     // A name sorts before any identifier.
-    edit.device = keys
-        .iter()
-        .min()
-        .context("the row has no name, MAC address, UUID or serial number")?
-        .to_string();
+    let first = keys.iter().min().map(DeviceName::to_string);
+    edit.device = first.context("the row has no name, MAC address, UUID or serial number")?;
     Ok((edit, keys))
 }
 

@@ -11,84 +11,69 @@ use operator_api::admin::boot::{
     BootDevice, BootDevicesQuery, DeviceAction, DeviceEdit, DeviceEdited, EditsOnTerms, OnTerms,
     PAGE_DEVICES_MAX, Selection,
 };
+use tftp_server::boot::Device;
 use tftp_server::boot::inventory::DeviceName;
 
-/// An edit, with or without terms.
-pub(crate) trait Edit: Clone + Into<OnTerms<DeviceEdit>> {}
+use crate::commands::unless_missing;
 
-impl<T: Clone + Into<OnTerms<DeviceEdit>>> Edit for T {}
+type Edit = OnTerms<DeviceEdit>;
 
-/// Sends the edits of one command. Its retries have one ID, so that none arms a one-time boot again.
-pub(crate) struct Editor<'a> {
-    leader: &'a Leader,
-    changes: &'a Changes,
-    request_id: u64,
+/// Makes or checks the edits, and reports them. If they need several requests, it tries all of them first.
+pub(crate) async fn apply(
+    leader: &Leader,
+    edits: &[Edit],
+    changes: &Changes,
+) -> anyhow::Result<Vec<DeviceEdited>> {
+    if edits.len() > PAGE_DEVICES_MAX && !changes.check {
+        send(leader, edits, true).await?;
+    }
+    let edited = send(leader, edits, changes.check).await?;
+    changes.note(edited.iter().flat_map(|edited| edited.changes.clone()));
+    report(&edited, changes)?;
+    Ok(edited)
 }
 
-impl<'a> Editor<'a> {
-    pub(crate) fn new(leader: &'a Leader, changes: &'a Changes) -> Self {
-        Self {
-            leader,
-            changes,
-            request_id: rand::random(),
-        }
+/// All requests and their retries have one ID, so that none arms a one-time boot again.
+pub(super) async fn send(
+    leader: &Leader,
+    edits: &[Edit],
+    dry_run: bool,
+) -> anyhow::Result<Vec<DeviceEdited>> {
+    let (mut body, mut edited) = (EditsOnTerms::default(), Vec::new());
+    (body.request_id, body.dry_run) = (Some(rand::random()), dry_run);
+    for page in edits.chunks(PAGE_DEVICES_MAX) {
+        body.edits = page.to_vec();
+        let body = &body;
+        let sent = leader.ask(|client, _| async move { client.edit_boot_devices(body).await });
+        edited.extend(match sent.await {
+            sent if dry_run || edited.is_empty() => sent?,
+            sent => sent.with_context(|| format!("only the first {} devices were changed", edited.len()))?,
+        });
     }
+    Ok(edited)
+}
 
-    /// Makes or checks the edits, and reports them. If they need several requests, it tries all of them first.
-    pub(crate) async fn apply(&self, edits: &[impl Edit]) -> anyhow::Result<Vec<DeviceEdited>> {
-        if edits.len() > PAGE_DEVICES_MAX && !self.changes.check {
-            self.send(edits, true).await?;
-        }
-        let edited = self.send(edits, self.changes.check).await?;
-        self.changes
-            .note(edited.iter().flat_map(|edited| edited.changes.clone()));
-        report(&edited, self.changes)?;
-        Ok(edited)
-    }
-
-    pub(super) async fn send(&self, edits: &[impl Edit], dry_run: bool) -> anyhow::Result<Vec<DeviceEdited>> {
-        let mut edited = Vec::new();
-        for page in edits.chunks(PAGE_DEVICES_MAX) {
-            let mut body = EditsOnTerms::default();
-            body.edits = page.iter().cloned().map(Into::into).collect();
-            (body.request_id, body.dry_run) = (Some(self.request_id), dry_run);
-            let body = &body;
-            let sent = self
-                .leader
-                .ask(|client, _| async move { client.edit_boot_devices(body).await })
-                .await;
-            edited.extend(match sent {
-                sent if dry_run || edited.is_empty() => sent?,
-                sent => {
-                    sent.with_context(|| format!("only the first {} devices were changed", edited.len()))?
-                }
-            });
-        }
-        Ok(edited)
-    }
+pub(super) async fn find(leader: &Leader, name: &str) -> anyhow::Result<Option<BootDevice>> {
+    leader
+        .ask(|client, _| async move { unless_missing(client.boot_device(name).await) })
+        .await
 }
 
 /// An edit of only the assignment, for each device.
-pub(crate) fn edits(devices: &[DeviceName], action: DeviceAction) -> Vec<DeviceEdit> {
+pub(crate) fn edits(devices: &[DeviceName], action: DeviceAction) -> Vec<Edit> {
     let edit = |device: &DeviceName| DeviceEdit {
         device: device.to_string(),
         action,
         ..DeviceEdit::default()
     };
-    devices.iter().map(edit).collect()
+    devices.iter().map(edit).map(Edit::from).collect()
 }
 
 /// Fails if a name is no device's, or if the group cannot change devices.
 pub(crate) async fn check_known(leader: &Leader, devices: &[DeviceName]) -> anyhow::Result<()> {
-    let devices = [
-        devices,
-        &[DeviceName::Identifier(tftp_server::boot::Device::Default)],
-    ]
-    .concat();
-    Editor::new(leader, &Changes::default())
-        .send(&edits(&devices, DeviceAction::Keep), true)
-        .await
-        .map(drop)
+    let devices = [devices, &[DeviceName::Identifier(Device::Default)]].concat();
+    send(leader, &edits(&devices, DeviceAction::Keep), true).await?;
+    Ok(())
 }
 
 /// Reads all pages of a listing.
@@ -126,12 +111,10 @@ fn report(edited: &[DeviceEdited], changes: &Changes) -> anyhow::Result<()> {
             None if edited.existed => edited.changes.iter().try_for_each(|field| changes.say(change::line(field)))?,
             None => {}
         }
-        let started = edited
-            .former
-            .as_ref()
-            .and_then(|former| Some((&former.profile, former.started_unix_ms?)));
-        if let Some((profile, unix_ms)) = started.filter(|_| edited.assigned.is_some()) {
-            let time = super::time(unix_ms);
+        if let Some(former) = edited.former.as_ref().filter(|_| edited.assigned.is_some())
+            && let Some(unix_ms) = former.started_unix_ms
+        {
+            let (profile, time) = (&former.profile, super::time(unix_ms));
             writeln!(
                 output::stderr(),
                 "note: {name} has already started {profile} (once), at {time} UTC"
@@ -154,10 +137,7 @@ pub(crate) fn warn_of_problem(device: &str, problem: &str) -> std::io::Result<()
 
 /// Says how to continue if any of these devices has a one-time boot that waits.
 pub(crate) fn warn_of_waiting(devices: &[BootDevice]) -> std::io::Result<()> {
-    let waiting = devices
-        .iter()
-        .filter(|device| device.progress().0 == "waiting")
-        .count();
+    let waiting = devices.iter().filter(|own| own.progress().0 == "waiting").count();
     if waiting == 0 {
         return Ok(());
     }

@@ -1,24 +1,61 @@
 //! `quorate-agent files put`, `import` and `rm`, which can be checked and repeated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Write as _;
-use std::path::Path;
+use std::path::PathBuf;
+use std::process::ExitCode;
 
 use admin_client::ClientError;
 use admin_client::leader::Leader;
 use anyhow::{Context as _, ensure};
 use base::{printable, progress};
+use clap::builder::NonEmptyStringValueParser;
 use cli::change::Changes;
 use cli::output;
 use hyper::header::ETAG;
-use operator_api::admin::{Difference, FileInfo, StoredFile};
+use operator_api::admin::{FileInfo, StoredFile};
 
 use super::import::{self, digest_of};
-use super::{remove, store, with_prefix};
+use super::{any_bytes, difference, remove, store, with_prefix};
 
-fn difference(name: &str, from: Option<&str>, to: Option<&str>) -> Option<Difference> {
-    let [from, to] = [from, to].map(|sha256| sha256.map(str::to_owned));
-    (from != to).then(|| Difference::new(&format!("file {name}"), "sha256", from, to))
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct Put {
+    /// The local file.
+    file: PathBuf,
+    /// The name under which clients request it; by default the local file's name.
+    name: Option<String>,
+    /// Store a template or table even if it is faulty, or devices would lose their file.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    changes: Changes,
+}
+
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct Import {
+    /// The directory.
+    #[arg(value_name = "DIR")]
+    root: PathBuf,
+    /// The directory in the group to store the files in: `debian` gives `debian/NAME`.
+    #[arg(long, default_value = "")]
+    prefix: String,
+    /// Store templates and tables even if they are faulty, or devices would lose their file.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    changes: Changes,
+}
+
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct Rm {
+    /// The files' names in the group.
+    #[arg(value_name = "NAME", required_unless_present = "prefix", value_parser = any_bytes())]
+    names: Vec<String>,
+    /// Remove all files whose names have this prefix, such as `debian/`.
+    #[arg(long, conflicts_with = "names", value_parser = NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+    #[command(flatten)]
+    changes: Changes,
 }
 
 /// The SHA-256 of a stored file. One whose content is lost counts as missing, so that a put repairs it.
@@ -26,13 +63,11 @@ async fn stored(leader: &Leader, name: &str) -> anyhow::Result<Option<String>> {
     let head = leader.read(|client| async move {
         match client.get_file(name).await {
             Err(ClientError::Refused { .. }) => Ok(None),
-            found => Ok(found?
-                .headers()
-                .get(ETAG)
-                .and_then(|tag| Some(tag.to_str().ok()?.trim_matches('"').to_owned()))),
+            found => Ok(found?.headers().get(ETAG).cloned()),
         }
     });
-    head.await
+    let tag = head.await?;
+    Ok(tag.and_then(|tag| Some(tag.to_str().ok()?.trim_matches('"').to_owned())))
 }
 
 /// For `--check`: fails as the command would if a source owns one of the `changed` names, which all have `prefix`.
@@ -41,138 +76,117 @@ async fn expect_unowned(leader: &Leader, prefix: &str, changed: &BTreeSet<&str>)
         .ask(|client, _| async move { client.sources().await })
         .await?;
     for FileInfo { path, source, .. } in with_prefix(leader, prefix.trim_start_matches('/')).await? {
-        if let Some(source) =
-            source.filter(|source| sources.contains(source) && changed.contains(path.as_str()))
-        {
-            anyhow::bail!(printable(&format!(
-                "{path} belongs to the file source `{source}`: change the file there"
-            )));
+        if let Some(source) = source.filter(|own| sources.contains(own) && changed.contains(&*path)) {
+            let why = format!("{path} belongs to the file source `{source}`: change the file there");
+            anyhow::bail!(printable(&why));
         }
     }
     Ok(())
 }
 
-pub(super) async fn put(
-    leader: &Leader,
-    (file, name): (&Path, &str),
-    is_forced: bool,
-    changes: &Changes,
-) -> anyhow::Result<()> {
-    let former = stored(leader, name).await?;
-    if former.is_some() && file.is_file() || changes.check {
-        let own = digest_of(file.to_owned())
-            .await
-            .with_context(|| format!("reading {}", file.display()))?;
-        let found = difference(name, former.as_deref(), Some(&own));
-        if found.is_some() && changes.check {
-            expect_unowned(leader, name, &[name.trim_start_matches('/')].into()).await?;
-        }
-        if found.is_none() || changes.check {
-            changes.note(found);
-            return Ok(changes.say(format_args!("{} is unchanged", printable(name)))?);
-        }
-    }
-    progress::expect(std::fs::metadata(file).map_or(0, |metadata| metadata.len()));
-    let StoredFile { file, warnings } = store(leader, file, name, (None, is_forced, None)).await?;
-    warn(&warnings)?;
-    changes.note(difference(name, former.as_deref(), Some(&file.sha256)));
-    Ok(changes.say(format_args!(
-        "{} ({} bytes, version {})",
-        file.path, file.size, file.version
-    ))?)
-}
-
-pub(super) async fn import(
-    leader: &Leader,
-    (root, prefix): (&Path, &str),
-    is_forced: bool,
-    changes: &Changes,
-) -> anyhow::Result<()> {
-    if changes.are_wanted() {
-        let known = with_prefix(leader, "").await?;
-        let known = BTreeMap::from_iter(
-            known
-                .iter()
-                .map(|file| (file.path.as_str(), file.sha256.as_str())),
-        );
-        let (files, mut changed) = (import::find(root, prefix).await?.files, BTreeSet::new());
-        for file in &files {
-            let (name, own) = (file.path.as_str(), digest_of(file.source.clone()).await?);
-            let found = difference(name, known.get(name).copied(), Some(&own));
-            changed.extend(found.is_some().then_some(name));
-            changes.note(found);
-        }
-        if changes.check {
-            return expect_unowned(leader, "", &changed).await;
-        }
-    }
-    let imported = import::import_into(leader, root, prefix, (None, is_forced)).await?;
-    warn(&imported.warnings)?;
-    for left_out in &imported.left_out {
-        writeln!(output::stderr(), "left out: {left_out}")?;
-    }
-    let files = imported.stored + imported.same;
-    changes.say(format_args!(
-        "{files} files, {} bytes, {} unchanged",
-        imported.bytes, imported.same
-    ))?;
-    ensure!(
-        imported.failed == 0,
-        "{} files or directories could not be read or stored; the rest is stored",
-        imported.failed
-    );
-    Ok(())
-}
-
-/// Removes the files with these names, or with this prefix.
-pub(super) async fn rm(
-    leader: &Leader,
-    (names, prefix): (&[String], Option<&str>),
-    changes: &Changes,
-) -> anyhow::Result<()> {
-    let mut files = Vec::new();
-    if let Some(prefix) = prefix {
-        let listed = with_prefix(leader, prefix).await?.into_iter();
-        files.extend(listed.map(|FileInfo { path, sha256, .. }| (path, Some(sha256))));
-    }
-    for name in names {
-        files.push((
-            name.clone(),
-            if changes.are_wanted() {
-                stored(leader, name).await?
-            } else {
-                None
-            },
-        ));
-    }
-    if changes.check {
-        let changed = files
-            .iter()
-            .map(|(name, _)| name.trim_start_matches('/'))
-            .collect();
-        expect_unowned(
-            leader,
-            prefix.filter(|_| names.is_empty()).unwrap_or_default(),
-            &changed,
-        )
-        .await?;
-    }
-    let mut removed = 0;
-    for (name, sha256) in &files {
-        let outcome = if changes.check {
-            Ok(())
-        } else {
-            remove(leader, name, None).await
-        };
-        match outcome {
-            Err(error) if error.downcast_ref().is_some_and(ClientError::is_not_found) => {
-                writeln!(output::stderr(), "note: there is no file {}", printable(name))?;
+impl Put {
+    pub(super) async fn run(self, leader: &Leader) -> anyhow::Result<ExitCode> {
+        let (file, changes) = (&self.file, &self.changes);
+        let name = self.name.as_deref().or_else(|| file.file_name()?.to_str());
+        let name =
+            name.with_context(|| format!("{} has no usable file name: give one as NAME", file.display()))?;
+        let former = stored(leader, name).await?;
+        if former.is_some() && file.is_file() || changes.check {
+            let own = digest_of(file.clone()).await;
+            let own = own.with_context(|| format!("reading {}", file.display()))?;
+            let found = difference(name, former.as_deref(), Some(&own));
+            if found.is_some() && changes.check {
+                expect_unowned(leader, name, &[name.trim_start_matches('/')].into()).await?;
             }
-            outcome => removed += outcome.map(|()| 1_usize)?,
+            if found.is_none() || changes.check {
+                changes.note(found);
+                changes.say(format_args!("{} is unchanged", printable(name)))?;
+                return changes.finish();
+            }
         }
-        changes.note(difference(name, sha256.as_deref(), None));
+        progress::expect(std::fs::metadata(file).map_or(0, |metadata| metadata.len()));
+        let StoredFile { file, warnings } = store(leader, file, name, (None, self.force, None)).await?;
+        warn(&warnings)?;
+        changes.note(difference(name, former.as_deref(), Some(&file.sha256)));
+        let (path, size, version) = (file.path, file.size, file.version);
+        changes.say(format_args!("{path} ({size} bytes, version {version})"))?;
+        changes.finish()
     }
-    Ok(prefix.map_or(Ok(()), |_| changes.say(format_args!("{removed} files removed")))?)
+}
+
+impl Import {
+    pub(super) async fn run(self, leader: &Leader) -> anyhow::Result<ExitCode> {
+        let changes = &self.changes;
+        if changes.are_wanted() {
+            let known = import::known(leader).await?;
+            let (files, mut changed) = (
+                import::find(&self.root, &self.prefix).await?.files,
+                BTreeSet::new(),
+            );
+            for file in &files {
+                let (name, own) = (file.path.as_str(), digest_of(file.source.clone()).await?);
+                let found = difference(name, known.get(name).map(|file| &*file.sha256), Some(&own));
+                changed.extend(found.is_some().then_some(name));
+                changes.note(found);
+            }
+            if changes.check {
+                expect_unowned(leader, "", &changed).await?;
+                return changes.finish();
+            }
+        }
+        let imported = import::import(leader, &self.root, &self.prefix, (None, self.force)).await?;
+        warn(&imported.warnings)?;
+        for left_out in &imported.left_out {
+            writeln!(output::stderr(), "left out: {left_out}")?;
+        }
+        let (files, bytes, same) = (imported.stored + imported.same, imported.bytes, imported.same);
+        changes.say(format_args!("{files} files, {bytes} bytes, {same} unchanged"))?;
+        ensure!(
+            imported.failed == 0,
+            "{} files or directories could not be read or stored; the rest is stored",
+            imported.failed
+        );
+        changes.finish()
+    }
+}
+
+impl Rm {
+    pub(super) async fn run(self, leader: &Leader) -> anyhow::Result<ExitCode> {
+        let (changes, mut files) = (&self.changes, Vec::new());
+        if let Some(prefix) = &self.prefix {
+            let listed = with_prefix(leader, prefix).await?.into_iter();
+            files.extend(listed.map(|FileInfo { path, sha256, .. }| (path, Some(sha256))));
+        }
+        for name in self.names {
+            let sha256 = match changes.are_wanted() {
+                true => stored(leader, &name).await?,
+                false => None,
+            };
+            files.push((name, sha256));
+        }
+        let removals = files
+            .iter()
+            .map(|(name, own)| difference(name, own.as_deref(), None));
+        changes.note(removals.flatten());
+        if changes.check {
+            let changed = files.iter().map(|(name, _)| name.trim_start_matches('/'));
+            expect_unowned(leader, &self.prefix.unwrap_or_default(), &changed.collect()).await?;
+            return changes.finish();
+        }
+        let mut removed = 0;
+        for (name, _) in &files {
+            match remove(leader, name, None).await {
+                Err(error) if error.downcast_ref().is_some_and(ClientError::is_not_found) => {
+                    writeln!(output::stderr(), "note: there is no file {}", printable(name))?;
+                }
+                outcome => removed += outcome.map(|()| 1_usize)?,
+            }
+        }
+        if self.prefix.is_some() {
+            changes.say(format_args!("{removed} files removed"))?;
+        }
+        changes.finish()
+    }
 }
 
 pub(super) fn warn(warnings: &[String]) -> anyhow::Result<()> {

@@ -17,31 +17,9 @@ use super::{download, with_prefix};
 /// The size of the name in a tar header.
 const HEADER_NAME_BYTES: usize = 100;
 
-/// The totals of an export.
-#[derive(Debug, Default)]
-pub(super) struct Exported {
-    pub(super) files: usize,
-    pub(super) bytes: u64,
-    /// The files that were left out, because other files need a directory of the same name.
-    left_out: Vec<FileInfo>,
-}
-
-impl Exported {
-    /// Fails if the export is incomplete.
-    pub(super) fn check(&self) -> anyhow::Result<()> {
-        let names = self.left_out.iter().map(|file| base::printable(&file.path));
-        ensure!(
-            self.left_out.is_empty(),
-            "these files are left out, because a directory has the same name; download them with `files get`: {}",
-            Vec::from_iter(names).join(", ")
-        );
-        Ok(())
-    }
-}
-
 /// Downloads the files whose names start with `prefix` to `target`. Each file is consistent, but the set is not a
 /// snapshot. A file that is removed during the export is an error.
-pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyhow::Result<Exported> {
+pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyhow::Result<()> {
     let mut files = with_prefix(leader, prefix).await?;
     base::progress::expect(files.iter().map(|file| file.size).sum());
     ensure!(
@@ -54,9 +32,7 @@ pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyh
     } else {
         // The group can have both `a` and `a/b`, but a file system cannot.
         let directories = directories(&files);
-        (left_out, files) = files
-            .into_iter()
-            .partition(|file| directories.contains(&file.path));
+        left_out.extend(files.extract_if(.., |file| directories.contains(&file.path)));
         for file in &files {
             let place = target.join(inside(&file.path)?);
             let directory = place.parent().unwrap_or(target);
@@ -64,21 +40,20 @@ pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyh
             fetch(leader, file, &place).await?;
         }
     }
-    Ok(Exported {
-        files: files.len(),
-        bytes: files.iter().map(|file| file.size).sum(),
-        left_out,
-    })
+    let bytes: u64 = files.iter().map(|file| file.size).sum();
+    writeln!(cli::output::stdout(), "{} files, {bytes} bytes", files.len())?;
+    ensure!(
+        left_out.is_empty(),
+        "these files are left out, because a directory has the same name; download them with `files get`: {}",
+        Vec::from_iter(left_out.iter().map(|file| base::printable(&file.path))).join(", ")
+    );
+    Ok(())
 }
 
 /// Downloads a file with its time. Only the owner may read what not every client may.
 async fn fetch(leader: &Leader, file: &FileInfo, place: &Path) -> anyhow::Result<()> {
-    download(
-        leader,
-        (&file.path, None),
-        (place, mode_for(std::slice::from_ref(file))),
-    )
-    .await?;
+    let mode = mode_for(std::slice::from_ref(file));
+    download(leader, (&file.path, None), (place, mode)).await?;
     if file.modified_unix_ms > 0 && place.is_file() {
         let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(file.modified_unix_ms);
         let dated = fs::File::open(place).and_then(|written| written.set_modified(time));

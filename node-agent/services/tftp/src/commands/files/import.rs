@@ -7,7 +7,7 @@ pub(super) mod batch;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read;
+
 use std::path::{Path, PathBuf};
 
 use admin_client::ClientError;
@@ -17,9 +17,11 @@ use futures::{StreamExt, TryStreamExt, stream};
 use hyper::StatusCode;
 use operator_api::admin::FileInfo;
 use operator_api::config::LOCAL_ROOT;
-use sha2::{Digest, Sha256};
+
 use tftp_core::path::FilePath;
 use tftp_server::files::{Import, ImportedFile};
+
+use crate::content::hash_of;
 
 /// The result of an import.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -62,54 +64,34 @@ enum FileOutcome {
 /// Uploads every file below `dir` that is new or changed. With a `source`, only that source's files are replaced, and
 /// those that are missing from the directory are removed. On first contact, `local --tftp-root` only adds files.
 ///
+/// The files get their names in the group's directory `prefix`, which must be empty with a `source`.
+///
 /// # Errors
 /// When the directory cannot be read, or the group does not respond.
 pub(crate) async fn import(
     leader: &Leader,
     dir: &Path,
-    source: Option<&'static str>,
-) -> anyhow::Result<Imported> {
-    import_into(leader, dir, "", (source, false)).await
-}
-
-/// Like [`import`], into the directory `prefix` of the group. With a `source`, the prefix must be empty.
-pub(super) async fn import_into(
-    leader: &Leader,
-    dir: &Path,
     prefix: &str,
-    (source, is_forced): (Option<&'static str>, bool),
+    terms @ (source, _): (Option<&'static str>, bool),
 ) -> anyhow::Result<Imported> {
-    let known = leader
-        .ask(|client, _| async move { client.files().await })
-        .await
-        .context("listing the group's files")?;
-    let known: BTreeMap<String, FileInfo> = known.into_iter().map(|file| (file.path.clone(), file)).collect();
+    let known = &known(leader).await?;
     let found = find(dir, prefix).await?;
     let mut imported = Imported {
         failed: found.unread.len() + if source.is_none() { found.loops } else { 0 },
         ..Imported::default()
     };
-    let left_out = found.skipped.iter();
-    imported
-        .left_out
-        .extend(left_out.map(|skipped| left_out_as(&skipped.source, &skipped.reason)));
-    let (files, known) = (&found.files, &known);
+    for skipped in &found.skipped {
+        imported
+            .left_out
+            .push(left_out_as(&skipped.source, &skipped.reason));
+    }
     let only_adds = source == Some(LOCAL_ROOT) && is_first_contact(leader, dir).await?;
-    let (small, mut single): (Vec<_>, Vec<_>) = files.iter().cloned().partition(|file| {
+    let (small, mut single): (Vec<_>, Vec<_>) = found.files.iter().cloned().partition(|file| {
         source.is_none() && file.size <= batch::FILE_BYTES_MAX && !known.contains_key(file.path.as_str())
     });
     single.extend(batch::upload(leader, small, &mut imported).await?);
     let mut outcomes = stream::iter(0..single.len())
-        .map(|index| {
-            let file = &single[index];
-            import_file(
-                leader,
-                file,
-                known.get(file.path.as_str()),
-                (source, is_forced),
-                only_adds,
-            )
-        })
+        .map(|index| import_file(leader, &single[index], known, terms, only_adds))
         .buffer_unordered(FILES_AT_ONCE);
     let mut refused = Vec::new();
     while let Some(outcome) = outcomes.try_next().await? {
@@ -120,18 +102,30 @@ pub(super) async fn import_into(
     }
     batch::retry_together(leader, refused, source, &mut imported).await?;
     imported.kept.sort();
-    if only_adds && !files.is_empty() {
-        let gone = known
-            .values()
-            .filter(|file| file.source.as_deref() == source && found.lacks(&file.path));
-        gone.for_each(|file| imported.count(FileOutcome::Unseen(file.path.clone())));
+    let Some(source) = source else {
         return Ok(imported);
-    }
+    };
+    let is_gone = |file: &&FileInfo| file.source.as_deref() == Some(source) && found.lacks(&file.path);
     // A file that could not be stored may be the replacement of one that is gone.
-    if let Some(source) = source.filter(|_| imported.failed == found.unread.len()) {
-        remove_missing(leader, &found, known, source, &mut imported).await?;
+    let is_complete = imported.failed == found.unread.len();
+    for file in Vec::from_iter(known.values().filter(is_gone)) {
+        if found.files.is_empty() {
+            imported.orphans += 1;
+        } else if only_adds {
+            imported.count(FileOutcome::Unseen(file.path.clone()));
+        } else if is_complete {
+            super::remove(leader, &file.path, Some(source)).await?;
+            imported.removed += 1;
+        }
     }
     Ok(imported)
+}
+
+/// The group's files, by name.
+pub(super) async fn known(leader: &Leader) -> anyhow::Result<BTreeMap<String, FileInfo>> {
+    let files = super::with_prefix(leader, "").await;
+    let files = files.context("listing the group's files")?.into_iter();
+    Ok(files.map(|file| (file.path.clone(), file)).collect())
 }
 
 /// The files below `dir`, under the names that they get with this prefix.
@@ -141,12 +135,10 @@ pub(super) async fn find(dir: &Path, prefix: &str) -> anyhow::Result<Import> {
         .await
         .context("looking for files")??;
     for file in &mut found.files {
-        file.path = FilePath::try_new(&format!("{prefix}/{}", file.path)).with_context(|| {
-            format!(
-                "nothing is stored, because --prefix makes the name {} invalid",
-                file.path
-            )
-        })?;
+        let own = &file.path;
+        let path = FilePath::try_new(&format!("{prefix}/{own}"));
+        file.path = path
+            .with_context(|| format!("nothing is stored, because --prefix makes the name {own} invalid"))?;
     }
     Ok(found)
 }
@@ -165,21 +157,20 @@ async fn is_first_contact(leader: &Leader, dir: &Path) -> anyhow::Result<bool> {
 async fn import_file(
     leader: &Leader,
     file: &ImportedFile,
-    known: Option<&FileInfo>,
+    known: &BTreeMap<String, FileInfo>,
     (source, is_forced): (Option<&'static str>, bool),
     only_adds: bool,
 ) -> anyhow::Result<FileOutcome> {
     let name = file.path.as_str();
-    let failed =
-        |error: &anyhow::Error| FileOutcome::Failed(left_out_as(&file.source, &format!("{error:#}")));
-    if let Some(known) = known {
+    let reason = |error: &anyhow::Error| left_out_as(&file.source, &format!("{error:#}"));
+    if let Some(known) = known.get(name) {
         // A manual import must not pass over a source's file, which would vanish with that source. The group refuses the
         // name, unless the source is no longer configured.
         if known.size == file.size && (source.is_some() || known.source.is_none()) {
             match digest_of(file.source.clone()).await {
                 Ok(digest) if digest == known.sha256 => return Ok(FileOutcome::Same(file.size)),
                 Ok(_) => {}
-                Err(error) => return Ok(failed(&error)),
+                Err(error) => return Ok(FileOutcome::Failed(reason(&error))),
             }
         }
         if source.is_some() && known.source.as_deref() != source {
@@ -193,44 +184,17 @@ async fn import_file(
         Ok(stored) => return Ok(FileOutcome::Stored(stored.file.size, stored.warnings)),
         Err(error) => error,
     };
-    match error.downcast_ref::<ClientError>() {
-        Some(ClientError::Refused { status, .. }) if source.is_some() && *status == StatusCode::CONFLICT => {
-            Ok(FileOutcome::NotOwned(name.to_owned()))
-        }
-        Some(ClientError::Refused { status, .. }) if *status == StatusCode::BAD_REQUEST => Ok(
-            FileOutcome::Refused(file.clone(), left_out_as(&file.source, &format!("{error:#}"))),
-        ),
-        Some(ClientError::Refused { status, .. })
-            if ![StatusCode::INSUFFICIENT_STORAGE, StatusCode::CONFLICT].contains(status) =>
-        {
-            Err(error)
-        }
-        Some(ClientError::Refused { .. } | ClientError::Invalid(_)) => Ok(failed(&error)),
-        None if error.downcast_ref::<std::io::Error>().is_some() => Ok(failed(&error)),
-        _ => Err(error),
-    }
-}
-
-async fn remove_missing(
-    leader: &Leader,
-    found: &Import,
-    known: &BTreeMap<String, FileInfo>,
-    source: &'static str,
-    imported: &mut Imported,
-) -> anyhow::Result<()> {
-    let owned = known
-        .values()
-        .filter(|file| file.source.as_deref() == Some(source));
-    let gone: Vec<_> = owned.filter(|file| found.lacks(&file.path)).collect();
-    if found.files.is_empty() {
-        imported.orphans = gone.len();
-        return Ok(());
-    }
-    for file in gone {
-        super::remove(leader, &file.path, Some(source)).await?;
-        imported.removed += 1;
-    }
-    Ok(())
+    Ok(match error.downcast_ref::<ClientError>() {
+        Some(ClientError::Refused { status, .. }) => match *status {
+            StatusCode::CONFLICT if source.is_some() => FileOutcome::NotOwned(name.to_owned()),
+            StatusCode::BAD_REQUEST => FileOutcome::Refused(file.clone(), reason(&error)),
+            StatusCode::CONFLICT | StatusCode::INSUFFICIENT_STORAGE => FileOutcome::Failed(reason(&error)),
+            _ => return Err(error),
+        },
+        Some(ClientError::Invalid(_)) => FileOutcome::Failed(reason(&error)),
+        None if error.is::<std::io::Error>() => FileOutcome::Failed(reason(&error)),
+        _ => return Err(error),
+    })
 }
 
 impl Imported {
@@ -260,20 +224,13 @@ impl Imported {
 
     /// A one-line summary, for `local`.
     pub(crate) fn summary(&self, root: &Path) -> String {
-        let mut text = format!(
-            "{} {} imported from {}",
-            self.stored,
-            if self.stored == 1 { "file" } else { "files" },
-            root.display()
-        );
+        let files = if self.stored == 1 { "file" } else { "files" };
+        let mut text = format!("{} {files} imported from {}", self.stored, root.display());
         if self.same > 0 {
-            text.push_str(&format!(", {} unchanged", self.same));
+            text += &format!(", {} unchanged", self.same);
         }
         if self.removed > 0 {
-            text.push_str(&format!(
-                ", {} removed that the directory no longer has",
-                self.removed
-            ));
+            text += &format!(", {} removed that the directory no longer has", self.removed);
         }
         if self.orphans > 0 {
             text.push_str(&format!(
@@ -313,19 +270,8 @@ fn first_of(names: &[String]) -> String {
 
 /// The SHA-256 of a file, in hexadecimal.
 pub(super) async fn digest_of(file: PathBuf) -> anyhow::Result<String> {
-    let read = move || {
-        let mut source = File::open(&file)?;
-        let (mut digest, mut chunk) = (Sha256::new(), vec![0; super::CHUNK_BYTES]);
-        loop {
-            match source.read(&mut chunk)? {
-                0 => return Ok(hex::encode(digest.finalize())),
-                length => digest.update(&chunk[..length]),
-            }
-        }
-    };
-    tokio::task::spawn_blocking(read)
-        .await
-        .context("computing a digest")?
+    let hashed = base::blocking(move || hash_of(File::open(file)?)).await;
+    Ok(hashed.context("computing a digest")??.to_string())
 }
 
 /// Concurrent uploads: enough to fill the group's commit batches, few enough to leave disk bandwidth for clients.

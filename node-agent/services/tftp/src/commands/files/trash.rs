@@ -18,7 +18,8 @@ use operator_api::admin::trash::{TrashQuery, TrashSelection, TrashedFile, VERSIO
 use tftp_core::path::FilePath;
 use tftp_core::state::Actor;
 
-use super::{DIGEST_CHARS, any_bytes};
+use super::{DIGEST_CHARS, any_bytes, difference};
+use crate::commands::timestamp;
 
 #[derive(Debug, Clone, clap::Subcommand)]
 pub(super) enum Command {
@@ -80,6 +81,16 @@ pub(super) struct Filter {
     id: Option<u64>,
 }
 
+impl Filter {
+    /// The prefix of all selected names.
+    fn prefix(&self) -> anyhow::Result<String> {
+        Ok(match &self.name {
+            Some(name) => FilePath::try_new(name)?.to_string(),
+            None => self.prefix.clone().unwrap_or_default(),
+        })
+    }
+}
+
 pub(super) async fn run(leader: &Leader, command: Command) -> anyhow::Result<ExitCode> {
     match &command {
         Command::History { filter, json } => {
@@ -126,12 +137,8 @@ async fn purge(leader: &Leader, filter: &Filter, all: bool, changes: &Changes) -
 async fn accept(leader: &Leader, source: &str, changes: &Changes) -> anyhow::Result<ExitCode> {
     let imported = leader.ask(|client, _| async move { client.is_source_imported(source).await });
     let differs = !changes.are_wanted() || !imported.await?;
-    let accepted = Difference::new(
-        &format!("source {source}"),
-        "differences",
-        None,
-        Some("accepted".to_owned()),
-    );
+    let of = format!("source {source}");
+    let accepted = Difference::new(&of, "differences", None, Some("accepted".to_owned()));
     if changes.are_due(differs.then_some(accepted)) {
         leader
             .ask(|client, _| async move { client.accept_source(source).await })
@@ -146,14 +153,8 @@ async fn accept(leader: &Leader, source: &str, changes: &Changes) -> anyhow::Res
 async fn keep(leader: &Leader, source: &str, changes: &Changes) -> anyhow::Result<ExitCode> {
     let mut files = super::with_prefix(leader, "").await?;
     files.retain(|file| file.source.as_deref() == Some(source));
-    let kept = files.iter().map(|file| {
-        Difference::new(
-            &format!("file {}", file.path),
-            "source",
-            file.source.clone(),
-            None,
-        )
-    });
+    let of = files.iter().map(|file| format!("file {}", file.path));
+    let kept = of.map(|of| Difference::new(&of, "source", Some(source.to_owned()), None));
     if changes.are_due(kept) {
         leader
             .ask(|client, _| async move { client.keep_source(source).await })
@@ -183,12 +184,10 @@ async fn undelete(leader: &Leader, filter: &Filter, changes: &Changes) -> anyhow
     );
     let mut versions = list(leader, filter).await?;
     ensure!(!versions.is_empty() || changes.are_wanted(), "{NO_MATCH}");
-    let name = filter.name.as_deref().map(FilePath::try_new).transpose()?;
-    let prefix = name.as_ref().map(FilePath::as_str).or(filter.prefix.as_deref());
-    let files = super::with_prefix(leader, prefix.unwrap_or_default()).await?;
+    let files = super::with_prefix(leader, &filter.prefix()?).await?;
     let current = |old: &TrashedFile| {
         let found = files.binary_search_by(|file| file.path.cmp(&old.path));
-        found.ok().map(|index| files[index].sha256.clone())
+        found.ok().map(|index| files[index].sha256.as_str())
     };
     if filter.name.is_none() && filter.since.is_none() && filter.id.is_none() {
         // A prefix alone undoes `files rm --prefix`. It must not roll back the files that are still there.
@@ -207,18 +206,11 @@ async fn undelete(leader: &Leader, filter: &Filter, changes: &Changes) -> anyhow
     let mut versions = one_of_each(versions, filter.since.is_some());
     // A second run must not bring back what the first has replaced.
     versions.retain(|old| {
-        current(old).as_ref() != Some(&old.sha256)
+        current(old) != Some(old.sha256.as_str())
             && (filter.id.is_some() || filter.since.is_some() || old.by != Actor::Undelete.to_string())
     });
-    let difference = |old: &TrashedFile| {
-        Difference::new(
-            &format!("file {}", old.path),
-            "sha256",
-            current(old),
-            Some(old.sha256.clone()),
-        )
-    };
-    if !changes.are_due(versions.iter().map(difference)) {
+    let difference = |old: &TrashedFile| difference(&old.path, current(old), Some(&old.sha256));
+    if !changes.are_due(versions.iter().filter_map(difference)) {
         return Ok(changes.say("0 files undeleted")?);
     }
     let mut lost = 0;
@@ -250,9 +242,7 @@ fn one_of_each(mut versions: Vec<TrashedFile>, keeps_oldest: bool) -> Vec<Trashe
 }
 
 async fn list(leader: &Leader, filter: &Filter) -> anyhow::Result<Vec<TrashedFile>> {
-    let name = filter.name.as_deref().map(FilePath::try_new).transpose()?;
-    let name = name.as_ref().map(FilePath::as_str);
-    let prefix = name.or(filter.prefix.as_deref()).unwrap_or_default().to_owned();
+    let prefix = filter.prefix()?;
     let (mut query, mut versions) = (TrashQuery { after: 0, prefix }, Vec::new());
     loop {
         let asked = &query;
@@ -262,8 +252,8 @@ async fn list(leader: &Leader, filter: &Filter) -> anyhow::Result<Vec<TrashedFil
         let is_last = page.len() < VERSIONS_MAX;
         query.after = page.last().map_or(0, |last| last.id);
         versions.extend(page.into_iter().filter(|old| {
-            name.is_none_or(|name| name == old.path)
-                && filter.since.is_none_or(|since| time_of(old) >= since)
+            (filter.name.is_none() || old.path == query.prefix)
+                && filter.since.is_none_or(|since| timestamp(old.unix_ms) >= since)
                 && filter.id.is_none_or(|id| id == old.id)
         }));
         if is_last {
@@ -278,10 +268,6 @@ fn selection(versions: &[TrashedFile]) -> TrashSelection {
     }
 }
 
-fn time_of(old: &TrashedFile) -> Timestamp {
-    Timestamp::from_millisecond(i64::try_from(old.unix_ms).unwrap_or_default()).unwrap_or_default()
-}
-
 fn render(versions: &[TrashedFile]) -> String {
     if versions.is_empty() {
         return NO_MATCH.to_owned();
@@ -294,7 +280,7 @@ fn render(versions: &[TrashedFile]) -> String {
         };
         [
             old.id.to_string(),
-            format!("{:.3}", time_of(old)),
+            format!("{:.3}", timestamp(old.unix_ms)),
             old.path.clone(),
             old.size.to_string(),
             old.sha256.chars().take(DIGEST_CHARS).collect(),

@@ -11,7 +11,7 @@ use replication::Shutdown;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::commands::files::{download, put, remove};
+use crate::commands::files::{download, remove, store};
 
 /// A follower and a leader on loopback.
 struct Group {
@@ -71,7 +71,10 @@ async fn file_goes_to_the_leader_and_comes_back() {
     let (source, copy) = (dir.path().join("source"), dir.path().join("copy"));
     let content: Vec<u8> = (0..3_000_000_u32).map(|index| index.to_le_bytes()[1]).collect();
     fs::write(&source, &content).unwrap();
-    let info = put(&leader, &source, "boot/a b", None).await.unwrap();
+    let info = store(&leader, &source, "boot/a b", Default::default())
+        .await
+        .unwrap()
+        .file;
     assert_eq!((info.path.as_str(), info.size), ("boot/a b", 3_000_000));
     download(
         &leader,
@@ -123,7 +126,7 @@ async fn broken_download_resumes() {
     // More than any buffer on the way holds, so that the first half arrives before the end is known.
     let content: Vec<u8> = (0..12_000_000_u32).map(|index| index.to_le_bytes()[1]).collect();
     fs::write(&source, &content).unwrap();
-    put(&leader, &source, "a", None).await.unwrap();
+    store(&leader, &source, "a", Default::default()).await.unwrap();
     download(&leader, ("a", None), (&copy, base::atomic::FileMode::Default))
         .await
         .unwrap();

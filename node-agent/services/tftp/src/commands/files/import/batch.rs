@@ -102,17 +102,10 @@ async fn send(
     let Ok(archive) = &base::blocking(move || pack(&files)).await? else {
         return Ok(None);
     };
-    match leader
-        .ask(|client, _| async move { client.put_files(archive.clone(), source).await })
-        .await
-    {
-        Err(error)
-            if error
-                .downcast_ref::<ClientError>()
-                .is_some_and(|error| !error.is_transient()) =>
-        {
-            Ok(None)
-        }
+    let sent = leader.ask(|client, _| async move { client.put_files(archive.clone(), source).await });
+    let is_final = |error: &ClientError| !error.is_transient();
+    match sent.await {
+        Err(error) if error.downcast_ref().is_some_and(is_final) => Ok(None),
         sent => sent.map(Some),
     }
 }
@@ -121,11 +114,8 @@ fn pack(files: &[ImportedFile]) -> io::Result<Bytes> {
     let (mut archive, mut bytes) = (tar::Builder::new(Vec::new()), Vec::new());
     for file in files {
         bytes.clear();
-        if File::open(&file.source)?
-            .take(file.size + 1)
-            .read_to_end(&mut bytes)? as u64
-            != file.size
-        {
+        let mut source = File::open(&file.source)?.take(file.size + 1);
+        if source.read_to_end(&mut bytes)? as u64 != file.size {
             return Err(io::Error::other("the file has changed"));
         }
         let mut header = tar::Header::new_gnu();

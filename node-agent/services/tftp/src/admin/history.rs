@@ -1,26 +1,25 @@
 //! Connects the history of devices to the admin API (`/v1/devices`).
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
+use member::admin::{ErrorResponse, Outcome, StatusCode};
 use operator_api::admin::devices::{
     DEVICES_MAX, DeviceRequest, DeviceRequests, Devices, DevicesQuery, MISSED_MAX, MissedName,
 };
-use operator_api::config::ProxyDhcp;
 use tftp_server::boot::Mac;
 use tftp_server::boot::history::{DeviceHistory, Protocol, RequestRecord};
-use tftp_server::dhcp::ProxyDhcpOptions;
-use tftp_server::requests::Metrics;
-use tokio::sync::watch;
 
-use crate::routes::devices;
+use super::Adapter;
 
-pub(super) fn history(
-    metrics: Metrics,
-    dhcp: watch::Receiver<Option<ProxyDhcpOptions>>,
-) -> devices::DeviceHistory {
-    Arc::new(move |query: &DevicesQuery| {
-        let history = metrics.history();
+impl Adapter {
+    /// Which device has requested which file.
+    pub(crate) async fn history(self, query: DevicesQuery) -> Outcome<Devices> {
+        let listed = base::blocking(move || self.select(&query)).await;
+        listed.map_err(|error| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+    }
+
+    fn select(&self, query: &DevicesQuery) -> Devices {
+        let (history, settings) = (self.metrics.history(), self.controls.settings());
         let mut devices = history.devices();
         devices.retain(|device| is_selected(device, &query.matching));
         let limit = query.limit.unwrap_or(DEVICES_MAX).min(DEVICES_MAX);
@@ -34,20 +33,17 @@ pub(super) fn history(
             omitted: devices.len().saturating_sub(limit),
             devices: devices.into_iter().take(limit).map(device).collect(),
             missed: missed.collect(),
-            proxy_dhcp: dhcp.borrow().as_ref().map(|dhcp| ProxyDhcp {
-                answer_all: dhcp.answers_all,
-            }),
+            // An edge cache takes the group's options, but runs no ProxyDHCP.
+            proxy_dhcp: settings.declared.proxy_dhcp.filter(|_| !self.is_cache),
         }
-    })
+    }
 }
 
 /// Phones use no ProxyDHCP, but request files that are named after their MAC address.
 fn is_selected(device: &DeviceHistory, matching: &str) -> bool {
+    let mut requests = device.requests.iter();
     if let Ok(address) = matching.parse::<IpAddr>() {
-        return device
-            .requests
-            .iter()
-            .any(|request| request.address == Some(address));
+        return requests.any(|request| request.address == Some(address));
     }
     let mac = Mac::parse(matching);
     let plain = |text: &str| match mac {
@@ -55,11 +51,7 @@ fn is_selected(device: &DeviceHistory, matching: &str) -> bool {
         None => text.to_lowercase(),
     };
     let matching = plain(matching);
-    mac.is_some() && device.mac == mac
-        || device
-            .requests
-            .iter()
-            .any(|request| plain(&request.name).contains(&matching))
+    mac.is_some() && device.mac == mac || requests.any(|request| plain(&request.name).contains(&matching))
 }
 
 fn device(device: DeviceHistory) -> DeviceRequests {
