@@ -21,12 +21,6 @@ pub fn encode(chunk: &[u8], encoded: &mut Vec<u8>) {
     encoded.extend_from_slice(rest);
 }
 
-/// How many bytes [`encode`] appends for `chunk`: the sum over all chunks is the size that `tsize` announces.
-pub fn encoded_len(chunk: &[u8]) -> u64 {
-    let doubled = chunk.iter().filter(|&&byte| byte == CR || byte == LF).count();
-    (chunk.len() + doubled) as u64
-}
-
 /// A streaming netascii decoder. It carries over a CR that ends a chunk.
 #[derive(Debug, Default)]
 pub struct Decoder {
@@ -92,7 +86,6 @@ mod tests {
             let mut encoded = Vec::new();
             encode(file, &mut encoded);
             assert_eq!(encoded, wire, "{file:?}");
-            assert_eq!(encoded_len(file), wire.len() as u64, "{file:?}");
         }
     }
 
@@ -110,13 +103,10 @@ mod tests {
             let mut whole = Vec::new();
             encode(&file, &mut whole);
             let mut encoded = Vec::new();
-            let mut announced = 0;
             for chunk in file.chunks(out_chunk) {
                 encode(chunk, &mut encoded);
-                announced += encoded_len(chunk);
             }
             prop_assert_eq!(&encoded, &whole);
-            prop_assert_eq!(announced, whole.len() as u64);
             let mut decoder = Decoder::default();
             let mut decoded = Vec::new();
             for chunk in encoded.chunks(in_chunk) {

@@ -91,9 +91,7 @@ pub enum Mode {
     Octet,
     /// Text, with the line ends of a network virtual terminal.
     Netascii,
-    /// Obsolete (RFC 1350 §1); a server should refuse it (RFC 1123 §4.2.2.1).
-    Mail,
-    /// Any other mode string, as sent. The server rejects it.
+    /// Any other mode string, as sent. The server rejects it, also the obsolete `mail` (RFC 1123 §4.2.2.1).
     Unknown(String),
 }
 
@@ -124,8 +122,6 @@ pub enum ErrorCode {
     UnknownTransferId = 5,
     /// The file already exists.
     FileExists = 6,
-    /// No such user. Only the obsolete `mail` mode used it.
-    NoSuchUser = 7,
     /// The options were refused (RFC 2347).
     OptionsRefused = 8,
 }
@@ -156,28 +152,22 @@ pub enum DecodeError {
     Unterminated {
         /// The part of the packet that was being read.
         field: &'static str,
-        /// Whether the packet is a request. Only requests get an ERROR in response.
-        in_request: bool,
     },
-    /// The path is not UTF-8. [`Packet::decode`] never returns this, because it accepts any bytes in a path.
-    #[error("the requested path is not UTF-8")]
-    PathNotUtf8,
     /// A request's mode or an OACK option is not UTF-8.
     #[error("the packet's {field} is not UTF-8")]
     NotUtf8 {
         /// The part of the packet that was being read.
         field: &'static str,
-        /// Whether the packet is a request. Only requests get an ERROR in response.
-        in_request: bool,
     },
     /// An option occurs twice, which RFC 2347 forbids.
     #[error("option {name:?} is specified twice")]
     DuplicateOption {
         /// The option's name as sent.
         name: String,
-        /// Whether the packet is a request. Only requests get an ERROR in response.
-        in_request: bool,
     },
+    /// An OACK has this fault in its options.
+    #[error(transparent)]
+    InOack(Box<Self>),
 }
 
 impl DecodeError {
@@ -187,13 +177,11 @@ impl DecodeError {
     /// servers.
     pub fn error_code(&self) -> Option<ErrorCode> {
         match self {
-            Self::RequestTooLong { .. } => Some(ErrorCode::IllegalOperation),
-            Self::PathNotUtf8 => Some(ErrorCode::FileNotFound),
-            Self::Unterminated { in_request, .. } | Self::NotUtf8 { in_request, .. } => {
-                in_request.then_some(ErrorCode::IllegalOperation)
+            Self::RequestTooLong { .. } | Self::Unterminated { .. } | Self::NotUtf8 { .. } => {
+                Some(ErrorCode::IllegalOperation)
             }
-            Self::DuplicateOption { in_request, .. } => in_request.then_some(ErrorCode::OptionsRefused),
-            Self::TooShort { .. } | Self::UnknownOpcode { .. } => None,
+            Self::DuplicateOption { .. } => Some(ErrorCode::OptionsRefused),
+            Self::TooShort { .. } | Self::UnknownOpcode { .. } | Self::InOack(_) => None,
         }
     }
 }
@@ -228,7 +216,10 @@ impl Packet<'_> {
                     message: String::from_utf8_lossy(text).into_owned(),
                 })
             }
-            OACK => decode_options(body, false).map(Packet::Oack),
+            OACK => match decode_options(body, false) {
+                Ok(options) => Ok(Packet::Oack(options)),
+                Err(error) => Err(DecodeError::InOack(Box::new(error))),
+            },
             _ => Err(DecodeError::UnknownOpcode { opcode }),
         }
     }
@@ -310,8 +301,6 @@ impl Mode {
             Self::Octet
         } else if word.eq_ignore_ascii_case("netascii") {
             Self::Netascii
-        } else if word.eq_ignore_ascii_case("mail") {
-            Self::Mail
         } else {
             Self::Unknown(word)
         }
@@ -322,7 +311,6 @@ impl Mode {
         match self {
             Self::Octet => "octet",
             Self::Netascii => "netascii",
-            Self::Mail => "mail",
             Self::Unknown(word) => word,
         }
     }
@@ -333,11 +321,11 @@ fn decode_request(kind: RequestKind, body: &[u8]) -> Result<Request, DecodeError
     if bytes > REQUEST_BYTES_MAX {
         return Err(DecodeError::RequestTooLong { bytes });
     }
-    let (path, rest) = take_terminated(body, "path", true)?;
+    let (path, rest) = take_terminated(body, "path")?;
     // Old boot ROMs append the DHCP end option (0xff, RFC 2132 §3.2) to the file name.
     let path = path.strip_suffix(b"\xff").unwrap_or(path);
     let path = base::bytes::escape(path).into_owned();
-    let (mode, rest) = take_string(rest, "mode", true)?;
+    let (mode, rest) = take_string(rest, "mode")?;
     let options = decode_options(rest, true)?;
     Ok(Request {
         kind,
@@ -352,13 +340,13 @@ fn decode_request(kind: RequestKind, body: &[u8]) -> Result<Request, DecodeError
 fn decode_options(mut rest: &[u8], in_request: bool) -> Result<Vec<RequestOption>, DecodeError> {
     let mut options: Vec<RequestOption> = Vec::new();
     while rest.iter().any(|&byte| byte != 0) {
-        let (name, value, after_value) = match take_option(rest, in_request) {
+        let (name, value, after_value) = match take_option(rest) {
             Err(_) if in_request => break,
             option => option?,
         };
         // RFC 2347: an option may be specified only once, and no rule says which of two values would win.
         if options.iter().any(|known| known.name.eq_ignore_ascii_case(&name)) {
-            return Err(DecodeError::DuplicateOption { name, in_request });
+            return Err(DecodeError::DuplicateOption { name });
         }
         options.push(RequestOption { name, value });
         rest = after_value;
@@ -366,9 +354,9 @@ fn decode_options(mut rest: &[u8], in_request: bool) -> Result<Vec<RequestOption
     Ok(options)
 }
 
-fn take_option(bytes: &[u8], in_request: bool) -> Result<(String, String, &[u8]), DecodeError> {
-    let (name, after_name) = take_string(bytes, "option name", in_request)?;
-    let (value, after_value) = take_string(after_name, "option value", in_request)?;
+fn take_option(bytes: &[u8]) -> Result<(String, String, &[u8]), DecodeError> {
+    let (name, after_name) = take_string(bytes, "option name")?;
+    let (value, after_value) = take_string(after_name, "option value")?;
     Ok((name, value, after_value))
 }
 
@@ -377,23 +365,15 @@ fn take_u16(bytes: &[u8]) -> Option<(u16, &[u8])> {
     Some((u16::from_be_bytes(*number), rest))
 }
 
-fn take_terminated<'a>(
-    bytes: &'a [u8],
-    field: &'static str,
-    in_request: bool,
-) -> Result<(&'a [u8], &'a [u8]), DecodeError> {
+fn take_terminated<'a>(bytes: &'a [u8], field: &'static str) -> Result<(&'a [u8], &'a [u8]), DecodeError> {
     let end = bytes.iter().position(|&byte| byte == 0);
-    let end = end.ok_or(DecodeError::Unterminated { field, in_request })?;
+    let end = end.ok_or(DecodeError::Unterminated { field })?;
     Ok((&bytes[..end], &bytes[end + 1..]))
 }
 
-fn take_string<'a>(
-    bytes: &'a [u8],
-    field: &'static str,
-    in_request: bool,
-) -> Result<(String, &'a [u8]), DecodeError> {
-    let (string, rest) = take_terminated(bytes, field, in_request)?;
-    let string = str::from_utf8(string).map_err(|_| DecodeError::NotUtf8 { field, in_request })?;
+fn take_string<'a>(bytes: &'a [u8], field: &'static str) -> Result<(String, &'a [u8]), DecodeError> {
+    let (string, rest) = take_terminated(bytes, field)?;
+    let string = str::from_utf8(string).map_err(|_| DecodeError::NotUtf8 { field })?;
     Ok((string.to_owned(), rest))
 }
 

@@ -78,7 +78,7 @@ mod takeover;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-pub use events::{DownloadParams, End, Input, Limits, Output, Outstanding, Position, ResumeState};
+pub use events::{DownloadParams, End, Input, Limits, Output, Position, ResumeState};
 use rtt::RetransmitTimer;
 use takeover::{WALK_GAP, Walk};
 
@@ -203,17 +203,6 @@ impl Transfer {
     /// The client's acknowledged position, which the leader publishes to the followers.
     pub fn position(&self) -> Position {
         self.position
-    }
-
-    /// The packets that have been sent but not yet acknowledged.
-    pub fn outstanding(&self) -> Outstanding {
-        if self.position == Position::Unheard && self.terms.has_oack {
-            return Outstanding::Oack;
-        }
-        Outstanding::Blocks {
-            first: self.acked() + 1,
-            count: self.sent - self.acked(),
-        }
     }
 
     fn new(terms: DownloadParams, limits: Limits, now: Duration) -> Self {

@@ -144,15 +144,12 @@ impl ProxyDhcp {
         arrival: &Arrival,
         options: &ProxyDhcpOptions,
     ) {
+        let subnets = arrival.is_broadcast.then(|| arrival.subnets());
         let delivery = Delivery {
             local: arrival.local,
             is_broadcast: arrival.is_broadcast,
             is_relayed: request.is_relayed(),
-            subnets: if arrival.is_broadcast {
-                arrival.subnets()
-            } else {
-                Vec::new()
-            },
+            subnets: subnets.unwrap_or_default(),
         };
         let Some(address) = options.address.choose(&delivery) else {
             let standing = self.replica.local(|state| Standing::of(state, &request.identity));
@@ -166,7 +163,9 @@ impl ProxyDhcp {
             address,
             http: options.http,
         };
-        let answered = self.admit(&request, options).and_then(|decision| {
+        let (asking, answers_all) = ((request.client, &request.identity), options.answers_all);
+        let decided = self.replica.local(|state| decide(state, asking, answers_all));
+        let answered = decided.and_then(|decision| {
             request.client = decision.client;
             let refusal = if decision.is_local { "local" } else { "unsupported" };
             let response = request
@@ -181,13 +180,6 @@ impl ProxyDhcp {
             }
         });
         self.note(&request, arrival, answered);
-    }
-
-    /// Checks that the device may boot, and that the group has the file for it.
-    fn admit(&self, request: &BootRequest<'_>, options: &ProxyDhcpOptions) -> Result<Decision, Unanswered> {
-        let asking = (request.client, &request.identity);
-        self.replica
-            .local(|state| decide(state, asking, options.answers_all))
     }
 
     fn note(&self, request: &BootRequest<'_>, arrival: &Arrival, answered: Result<Decision, Unanswered>) {
@@ -262,11 +254,8 @@ fn open(address: &ServerAddress) -> io::Result<Vec<DhcpSocket>> {
         ServerAddress::Virtual(addresses) => (&addresses[..], &addresses[..]),
         ServerAddress::Own(address) => (std::slice::from_ref(address), &[][..]),
     };
-    let mut sockets = bind_all(
-        served,
-        PROXY_PORT,
-        "stop the other PXE server, such as dnsmasq with `pxe-service`",
-    )?;
+    let remedy = "stop the other PXE server, such as dnsmasq with `pxe-service`";
+    let mut sockets = bind_all(served, PROXY_PORT, remedy)?;
     match DhcpSocket::raw(SERVER_PORT) {
         Ok(socket) => sockets.push(socket),
         Err(error) => {

@@ -22,7 +22,9 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use net::front::{LeaderPort, Turn};
 use replication::{Replica, ServeError, Shutdown};
-use tftp_core::state::TftpState;
+use tftp_core::packet::encode_error;
+use tftp_core::refusal::Refusal;
+use tftp_core::state::{SessionKey, TftpState};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -101,6 +103,14 @@ impl Context {
     fn settings(&self) -> Arc<LiveSettings> {
         self.options.controls.settings()
     }
+
+    /// Counts and logs a refused request for `file`, and returns the ERROR for it. Administrators rely on that log line to
+    /// find out why a device does not boot.
+    fn refuse(&self, key: SessionKey, file: &str, refusal: &Refusal) -> Vec<u8> {
+        self.options.metrics.request(refusal.result);
+        self.options.metrics.request_log().refused(key, file, refusal);
+        encode_error(refusal.code, &refusal.message)
+    }
 }
 
 /// Runs the TFTP server on this member until shutdown is requested.
@@ -131,13 +141,8 @@ pub fn serve(
         beside.spawn(listen(context.clone(), told));
         beside.spawn(maintain(context.clone()));
         beside.spawn(request_log.share(context.replica.clone()));
-        beside.spawn(
-            context
-                .options
-                .controls
-                .clone()
-                .maintain_naming(context.options.files.clone(), context.replica.clone()),
-        );
+        let (controls, files) = (context.options.controls.clone(), context.options.files.clone());
+        beside.spawn(controls.maintain_naming(files, context.replica.clone()));
         beside.spawn(read_only::continue_downloads(context.clone(), handed_over));
         let port = LeaderPort::udp(context.options.listen, context.replica.clone());
         let kept = KeptPort::new(&context.options, port.port());
@@ -202,11 +207,10 @@ fn open(options: &Options, kept: Option<&mut KeptPort<'_>>) -> io::Result<Server
 
 /// Receives the download positions (last acknowledged blocks) that the leader publishes, and records them for a
 /// failover. Also receives the requests that other members have served.
-async fn listen(context: Arc<Context>, told: Option<mpsc::Receiver<replication::PeerMessage>>) {
-    let Some(mut told) = told else {
-        return std::future::pending().await;
-    };
-    while let Some(told) = told.recv().await {
+async fn listen(context: Arc<Context>, mut told: Option<mpsc::Receiver<replication::PeerMessage>>) {
+    while let Some(messages) = &mut told
+        && let Some(told) = messages.recv().await
+    {
         context.position_table.update(&told);
         context.options.metrics.request_log().receive(&told);
     }
@@ -233,32 +237,19 @@ async fn maintain(context: Arc<Context>) {
 
 /// Lists the running downloads for the status page, large ones and the newest first, at most `rows_max`.
 pub fn transfers(replica: &Replica<TftpState>, metrics: &Metrics, rows_max: usize) -> serde_json::Value {
-    let small = volatile::records(replica);
-    replica.local(|state| {
-        let rows: Vec<_> = state
-            .sessions()
-            .rev()
-            .cloned()
-            .chain(small.rev())
-            .take(rows_max)
-            .map(|record| {
-                let fixed = &record.fixed;
-                let blocks = fixed.size / u64::from(fixed.block_size) + 1;
-                let acked = metrics
-                    .position(record.id)
-                    .max(record.acked.unwrap_or(0))
-                    .min(blocks);
-                let bytes = (acked * u64::from(fixed.block_size)).min(fixed.size);
-                serde_json::json!({
-                    "client": fixed.key.peer().to_string(),
-                    "file": fixed.path.as_str(),
-                    "bytes": bytes,
-                    "size": fixed.size,
-                    "blockSize": fixed.block_size,
-                    "windowSize": fixed.window_size,
-                })
-            })
-            .collect();
-        serde_json::Value::Array(rows)
-    })
+    let mut records = replica.local(|state| Vec::from_iter(state.sessions().rev().take(rows_max).cloned()));
+    records.extend(volatile::records(replica).rev().take(rows_max - records.len()));
+    let rows = records.iter().map(|record| {
+        let fixed = &record.fixed;
+        let acked = metrics.position(record.id).max(record.acked.unwrap_or(0));
+        serde_json::json!({
+            "client": fixed.key.peer().to_string(),
+            "file": fixed.path.as_str(),
+            "bytes": acked.saturating_mul(fixed.block_size.into()).min(fixed.size),
+            "size": fixed.size,
+            "blockSize": fixed.block_size,
+            "windowSize": fixed.window_size,
+        })
+    });
+    rows.collect()
 }

@@ -49,41 +49,32 @@ pub fn negotiate(options: &[RequestOption], limits: &Limits) -> Negotiated {
     };
     let mut granted = Vec::new();
     for option in options {
-        let value = match option.name.to_ascii_lowercase().as_str() {
+        let Some(wish) = number(&option.value) else {
+            continue;
+        };
+        let capped = |min: u16, max: u16| u16::try_from(wish).unwrap_or(u16::MAX).min(max.max(min));
+        let value = match (option.name.to_ascii_lowercase().as_str(), u8::try_from(wish)) {
             // RFC 2348: the reply may be smaller than the request, never larger.
-            "blksize" => capped(
-                &option.value,
-                BLOCK_SIZE_MIN,
-                limits.block_size_max.min(BLOCK_SIZE_MAX),
-            )
-            .map(|size| {
-                negotiated.block_size = size;
-                size.to_string()
-            }),
+            ("blksize", _) if wish >= u64::from(BLOCK_SIZE_MIN) => {
+                negotiated.block_size = capped(BLOCK_SIZE_MIN, limits.block_size_max.min(BLOCK_SIZE_MAX));
+                negotiated.block_size.to_string()
+            }
             // RFC 7440 §3: here too, the reply may be smaller than the request, never larger.
-            "windowsize" => {
-                capped(&option.value, 1, limits.window_size_max.min(WINDOW_SIZE_MAX)).map(|size| {
-                    negotiated.window_size = size;
-                    size.to_string()
-                })
+            ("windowsize", _) if wish > 0 => {
+                negotiated.window_size = capped(1, limits.window_size_max.min(WINDOW_SIZE_MAX));
+                negotiated.window_size.to_string()
             }
             // RFC 2349: the reply must equal the request, so echo the value verbatim.
-            "timeout" => number(&option.value).and_then(|seconds| {
-                negotiated.timeout = Some(u8::try_from(seconds).ok().filter(|&seconds| seconds > 0)?);
-                Some(option.value.clone())
-            }),
+            ("timeout", Ok(seconds @ 1..)) => {
+                negotiated.timeout = Some(seconds);
+                option.value.clone()
+            }
             // RFC 2349: the request has 0 and the reply has the size. Omit a size of 0, which curl treats as an error.
-            "tsize" => number(&option.value)
-                .filter(|_| limits.file_len > 0)
-                .map(|_| limits.file_len.to_string()),
-            _ => None,
+            ("tsize", _) if limits.file_len > 0 => limits.file_len.to_string(),
+            _ => continue,
         };
-        if let Some(value) = value {
-            granted.push(RequestOption {
-                name: option.name.clone(),
-                value,
-            });
-        }
+        let name = option.name.clone();
+        granted.push(RequestOption { name, value });
     }
     if !granted.is_empty() {
         negotiated.oack = Some(encode_oack(&granted));
@@ -96,12 +87,6 @@ pub fn transfer_size(options: &[RequestOption]) -> u64 {
     let named = |option: &&RequestOption| option.name.eq_ignore_ascii_case("tsize");
     let option = options.iter().find(named);
     option.and_then(|option| number(&option.value)).unwrap_or(0)
-}
-
-/// Parses `value` and caps it at `max`. Returns `None` if it is below `min` or not a number.
-fn capped(value: &str, min: u16, max: u16) -> Option<u16> {
-    let wish = number(value).filter(|&wish| wish >= u64::from(min))?;
-    Some(u16::try_from(wish).unwrap_or(u16::MAX).min(max.max(min)))
 }
 
 /// Parses a string of decimal digits, saturating at `u64::MAX`.

@@ -92,7 +92,7 @@ fn modes_are_compared_without_case() {
     for (word, mode) in [
         ("OCTET", Mode::Octet),
         ("NetASCII", Mode::Netascii),
-        ("mAiL", Mode::Mail),
+        ("mAiL", Mode::Unknown("mAiL".to_owned())),
         ("binary", Mode::Unknown("binary".to_owned())),
     ] {
         let bytes = [b"\0\x01f\0", word.as_bytes(), b"\0"].concat();

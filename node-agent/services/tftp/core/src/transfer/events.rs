@@ -116,20 +116,6 @@ pub enum End {
     Idle,
 }
 
-/// The packets that are in flight to the client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outstanding {
-    /// The OACK.
-    Oack,
-    /// A range of blocks. `count` may be 0 while the transfer waits for a checkpoint.
-    Blocks {
-        /// Number of the first block, counted from 1 without rolling over.
-        first: u64,
-        /// Number of blocks.
-        count: u64,
-    },
-}
-
 impl Position {
     /// The last block acknowledged; 0 if none.
     pub fn block(self) -> u64 {

@@ -90,7 +90,6 @@ fn three_blocks_in_lockstep() {
     assert_eq!(transfer.position(), Position::Unheard);
     at(&mut transfer, 1, Input::Ack(1), &[data(2, 1)]);
     at(&mut transfer, 2, Input::Ack(2), &[data(3, 1)]);
-    assert_eq!(transfer.outstanding(), Outstanding::Blocks { first: 3, count: 1 });
     at(&mut transfer, 3, Input::Ack(3), &[Output::Closed(End::Complete)]);
     assert_eq!(transfer.deadline(), Duration::MAX);
 }
@@ -146,7 +145,6 @@ fn ack_of_a_block_never_sent_is_ignored() {
 fn data_waits_until_a_quorum_knows_of_the_handshake() {
     let mut transfer = Transfer::open(windowed(9, 4), LIMITS, ms(0));
     assert_eq!(drain(&mut transfer), [Output::SendOack]);
-    assert_eq!(transfer.outstanding(), Outstanding::Oack);
     at(&mut transfer, 10, Input::Ack(0), &[Output::Checkpoint(0)]);
     assert_eq!(transfer.position(), Position::Acked(0));
     at(&mut transfer, 20, Input::Ack(0), &[]);
@@ -574,13 +572,6 @@ fn planned_hand_over_resends_one_window() {
     };
     let mut transfer = Transfer::resume(windowed(9000, 4), LIMITS, exact, ms(0));
     assert_eq!(drain(&mut transfer), [data(1001, 4)]);
-    assert_eq!(
-        transfer.outstanding(),
-        Outstanding::Blocks {
-            first: 1001,
-            count: 4
-        }
-    );
     wait(&mut transfer, 1, &[data(1005, 4)]);
     assert_eq!(transfer.deadline(), ms(1 + 250));
     at(&mut transfer, 2, Input::Ack(1008), &[data(1009, 4)]);

@@ -40,14 +40,10 @@ pub(crate) fn decide(
         (Standing::RaspberryPi, Client::Pxe(Platform::Bios)) => Client::RaspberryPi,
         _ => client,
     };
-    let used_shim = || {
-        state
-            .inventory()
-            .record_of(identity)
-            .is_some_and(|(_, record)| record.uses_shim)
-    };
+    let record = state.inventory().record_of(identity);
+    let used_shim = record.is_some_and(|(_, record)| record.uses_shim);
     // Some firmware waits for a key when Secure Boot has refused iPXE.
-    if is_local && client.platform().and_then(grub::program).is_some() && used_shim() {
+    if is_local && client.platform().and_then(grub::program).is_some() && used_shim {
         let why =
             "the device's last profile used shim, so the firmware follows its boot order without an offer";
         return Err(("local", why.to_owned()));

@@ -1,13 +1,14 @@
 //! Upload rules: which uploads are accepted, and with which options. Pure.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use ipnet::IpNet;
-use tftp_core::packet::{self, ErrorCode, Mode, Request};
+use tftp_core::packet::{self, ErrorCode, Limits, Mode, Request};
 use tftp_core::path::FilePath;
 use tftp_core::refusal::Refusal;
-use tftp_core::upload::UploadParams;
+use tftp_core::state::{SessionKey, TransferMode};
+
+use crate::files::UploadSpec;
 
 /// Maximum upload window in blocks, regardless of the configured limit. With the largest blocks that is 2 MiB, and an
 /// upload can buffer twice as much.
@@ -33,24 +34,6 @@ pub struct UploadRule {
     pub from: Vec<IpNet>,
     /// Whether to skip replication until the upload is complete. Such an upload is lost if the leader fails.
     pub leader_only: bool,
-}
-
-/// A write request that the rules allow.
-pub struct WriteRequest {
-    /// The name under which the file is stored.
-    pub path: FilePath,
-    /// Whether the client sends netascii instead of octets.
-    pub netascii: bool,
-    /// Whether the upload may replace a file.
-    pub overwrite: bool,
-    /// See [`UploadRule::leader_only`].
-    pub leader_only: bool,
-    /// The size that the client declared (RFC 2349). `None` for netascii, where the stored size differs.
-    pub declared: Option<u64>,
-    /// The negotiated options, and the size limit.
-    pub terms: UploadParams,
-    /// The encoded OACK packet; empty if no options were negotiated.
-    pub oack: Vec<u8>,
 }
 
 impl Uploads {
@@ -87,61 +70,55 @@ impl Uploads {
         }
     }
 
-    /// Validates a write request of `client` for `name` and negotiates its options. Does not check the existing files.
+    /// Validates a write request for `name` and negotiates its options. Does not check the existing files.
     pub fn check(
         &self,
         request: &Request,
         name: &str,
-        client: IpAddr,
-        (block_size_max, window_size_max): (u16, u16),
-    ) -> Result<WriteRequest, Refusal> {
-        let refused = |code, message: &str, result| Err(Refusal::new(code, message, result));
+        key: SessionKey,
+        mut limits: Limits,
+    ) -> Result<UploadSpec, Refusal> {
         if self.rules.is_empty() {
-            // Use error code 2 (access violation), because U-Boot retries forever after any code but 1 and 2.
-            let message = "this server does not accept uploads";
-            return refused(ErrorCode::AccessViolation, message, "write_refused");
+            return Err(refused("this server does not accept uploads"));
         }
-        let netascii = match &request.mode {
-            Mode::Octet => false,
-            Mode::Netascii => true,
-            Mode::Mail | Mode::Unknown(_) => {
-                let message = "mode not supported: use octet or netascii";
-                return refused(ErrorCode::IllegalOperation, message, "bad_mode");
-            }
-        };
-        let (path, rule) = match self.permit(name, client) {
-            Ok(permitted) => permitted,
-            Err(why) => return refused(ErrorCode::AccessViolation, &why, "write_refused"),
-        };
-        let announced = packet::transfer_size(&request.options);
-        if announced > self.bytes_max {
-            let message = format!(
-                "the file is too large: the upload limit is {} bytes",
-                self.bytes_max
-            );
-            return refused(ErrorCode::DiskFull, &message, "too_large");
+        let netascii = transfer_mode(&request.mode)? == TransferMode::Netascii;
+        let (path, rule) = self.permit(name, key.client()).map_err(refused)?;
+        let (announced, bytes_max) = (packet::transfer_size(&request.options), self.bytes_max);
+        if announced > bytes_max {
+            let message = format!("the file is too large: the upload limit is {bytes_max} bytes");
+            return Err(Refusal::new(ErrorCode::DiskFull, message, "too_large"));
         }
-        let limits = packet::Limits {
-            block_size_max,
-            window_size_max: window_size_max.min(WINDOW_SIZE_MAX),
-            file_len: announced,
-        };
+        limits.window_size_max = limits.window_size_max.min(WINDOW_SIZE_MAX);
+        limits.file_len = announced;
         let agreed = packet::negotiate(&request.options, &limits);
-        Ok(WriteRequest {
+        Ok(UploadSpec {
+            key,
             path,
-            netascii,
             overwrite: rule.overwrite,
-            leader_only: rule.leader_only,
+            netascii,
+            // The stored size of netascii differs.
             declared: (announced > 0 && !netascii).then_some(announced),
-            terms: UploadParams {
-                block_size: agreed.block_size,
-                window_size: agreed.window_size,
-                timeout: agreed.timeout.map(|seconds| Duration::from_secs(seconds.into())),
-                has_oack: agreed.oack.is_some(),
-                bytes_max: self.bytes_max,
-            },
+            block_size: agreed.block_size,
+            window_size: agreed.window_size,
+            timeout_ms: agreed.timeout.map_or(0, |seconds| u32::from(seconds) * 1000),
             oack: agreed.oack.unwrap_or_default(),
+            leader_only: rule.leader_only,
         })
+    }
+}
+
+/// Refuses an upload with error code 2 (access violation), because U-Boot retries forever after any code but 1 and 2.
+pub(crate) fn refused(message: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::AccessViolation, message, "write_refused")
+}
+
+/// The mode of a read or write request, if the server has it.
+pub(crate) fn transfer_mode(mode: &Mode) -> Result<TransferMode, Refusal> {
+    let message = "mode not supported: use octet or netascii";
+    match mode {
+        Mode::Octet => Ok(TransferMode::Octet),
+        Mode::Netascii => Ok(TransferMode::Netascii),
+        Mode::Unknown(_) => Err(Refusal::new(ErrorCode::IllegalOperation, message, "bad_mode")),
     }
 }
 
@@ -159,7 +136,7 @@ mod tests {
         }
     }
 
-    fn ask(name: &str, client: &str, options: &[(&str, &str)]) -> Result<WriteRequest, Refusal> {
+    fn ask(name: &str, client: &str, options: &[(&str, &str)]) -> Result<UploadSpec, Refusal> {
         let uploads = Uploads {
             rules: vec![
                 rule("backup/", true, &[]),
@@ -180,12 +157,19 @@ mod tests {
                 })
                 .collect(),
         };
-        uploads.check(&request, name, client.parse().unwrap(), (65_464, 64))
+        let client = (client.parse::<IpAddr>().unwrap(), 2000).into();
+        let key = SessionKey::new(client, ([10, 0, 0, 1], 69).into());
+        let limits = Limits {
+            block_size_max: 65_464,
+            window_size_max: 64,
+            file_len: 0,
+        };
+        uploads.check(&request, name, key, limits)
     }
 
     #[track_caller]
-    fn refused(result: Result<WriteRequest, Refusal>) -> ErrorCode {
-        result.err().expect("it is refused").code
+    fn refused(result: Result<UploadSpec, Refusal>) -> ErrorCode {
+        result.expect_err("it is refused").code
     }
 
     #[test]
@@ -231,7 +215,7 @@ mod tests {
             .ok()
             .unwrap();
         assert_eq!(wanted.declared, Some(1000));
-        assert_eq!(wanted.terms.window_size, WINDOW_SIZE_MAX);
+        assert_eq!(wanted.window_size, WINDOW_SIZE_MAX);
         assert!(wanted.oack.windows(10).any(|window| window == b"tsize\x001000"));
         assert_eq!(
             refused(ask("backup/a", "10.1.2.3", &[("tsize", "1001")])),

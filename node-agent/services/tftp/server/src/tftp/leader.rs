@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use replication::{Leadership, NoRules, ProposeError, RulesInForce, Shutdown};
-use tftp_core::packet::Packet;
+use tftp_core::packet::{Packet, Request};
 use tftp_core::refusal::Refusal;
 use tftp_core::state::{Outcome, SessionId, SessionKey};
 use tftp_core::transfer::{End, Input, Output};
@@ -27,7 +27,7 @@ use tracing::warn;
 
 use crate::content::ContentError;
 use crate::files::PartialUpload;
-use crate::requests::request_log::EndedDownload;
+use crate::requests::Metrics;
 use crate::tftp::Context;
 use crate::tftp::nat::relay::Relayed;
 use crate::tftp::open::{self, Opened};
@@ -64,25 +64,17 @@ const LATE: Duration = Duration::from_millis(20);
 
 /// The result of a background job of the leader's loop.
 enum Done {
-    Opened {
-        key: SessionKey,
-        opened: Opened,
-        since: Duration,
-    },
+    Opened(SessionKey, Opened),
     Checkpointed(Vec<(SessionId, u64)>, Result<Outcome, ProposeError>),
     /// Whether a quorum has the checkpoint of a download that is not in the log.
     Stored(SessionId, u64, bool),
     Closed(Vec<SessionId>, Result<Outcome, ProposeError>),
     Loaded(SessionKey, Result<(), ContentError>),
-    LoadedAhead,
-    AwaitedRules(
-        SessionKey,
-        tftp_core::packet::Request,
-        Result<RulesInForce, NoRules>,
-    ),
+    AwaitedRules(SessionKey, Request, Result<RulesInForce, NoRules>),
     Uploading(SessionKey, u64, UploadEvent),
-    Forgotten,
     FoundUploads(Vec<Arc<PartialUpload>>),
+    /// The result of a job for which no client waits.
+    Nothing,
 }
 
 #[expect(
@@ -101,6 +93,7 @@ enum Event {
 /// The state of the TFTP server while this member is the leader.
 pub(crate) struct Leader {
     context: Arc<Context>,
+    metrics: Metrics,
     egress: Egress,
     term: u64,
     /// All timestamps of this leader are `Duration`s since this instant.
@@ -143,6 +136,7 @@ impl Leader {
         Self {
             read_only,
             egress: Egress::new(socket, context.replica.lease()),
+            metrics: context.options.metrics.clone(),
             context,
             term,
             epoch: Instant::now(),
@@ -169,6 +163,11 @@ impl Leader {
 
     fn now(&self) -> Duration {
         self.epoch.elapsed()
+    }
+
+    /// Runs `job` in the background, and passes its result to [`Leader::finish_job`].
+    fn start_job(&self, job: impl Future<Output = Done> + Send + 'static) {
+        self.jobs.push(job.boxed());
     }
 
     /// Serves clients until this member loses leadership or shuts down.
@@ -259,13 +258,8 @@ impl Leader {
         self.egress.routes.is_unsolicited = false;
     }
 
-    /// Adds a session and executes its first outputs.
-    fn admit(&mut self, key: SessionKey, session: Session) {
-        self.enter(key, session);
-        self.drain_outputs(key);
-    }
-
-    fn enter(&mut self, key: SessionKey, session: Session) {
+    fn enter(&mut self, session: Session) {
+        let key = session.fixed.key;
         self.keys.insert(session.id, key);
         if let Some(replaced) = self.sessions.insert(key, session) {
             self.keys.remove(&replaced.id);
@@ -274,7 +268,7 @@ impl Leader {
                 self.close(replaced.id);
             }
         }
-        self.context.options.metrics.sessions(self.sessions.len());
+        self.metrics.sessions(self.sessions.len());
     }
 
     /// Receives and handles datagrams. When they arrive in quick succession, it busy-polls briefly for the next one,
@@ -295,7 +289,7 @@ impl Leader {
                 self.handle_datagram(datagram);
             }
             if packets > 0 {
-                self.context.options.metrics.received(packets);
+                self.metrics.received(packets);
                 let is_quick = now.saturating_sub(self.handled_at) < POLL_MAX;
                 self.handled_at = self.now();
                 if is_quick {
@@ -353,7 +347,7 @@ impl Leader {
         let packet = Packet::decode(datagram.bytes);
         if datagram.is_late() {
             if let Ok(Packet::Request(_)) = packet {
-                self.context.options.metrics.request("late");
+                self.metrics.request("late");
             }
             return;
         }
@@ -381,12 +375,11 @@ impl Leader {
         // Do not send "unknown transfer ID" to an unknown client. Right after a failover, or in response to a delayed
         // packet, that ERROR would abort a healthy transfer.
         self.egress.routes.note_own_port(key);
-        if !self.handle_input(key, input)
-            && let Some(session) =
-                self.egress
-                    .routes
-                    .find_remapped_session(key, input, &self.sessions, self.epoch.elapsed())
-        {
+        if self.handle_input(key, input) {
+            return;
+        }
+        let (now, routes) = (self.now(), &mut self.egress.routes);
+        if let Some(session) = routes.find_remapped_session(key, input, &self.sessions, now) {
             self.handle_input(session, input);
         }
     }
@@ -406,9 +399,9 @@ impl Leader {
 
     fn finish_job(&mut self, done: Done) {
         match done {
-            Done::Opened { key, opened, since } => self.finish_opening(key, opened, since),
+            Done::Opened(key, opened) => self.finish_opening(key, opened),
             Done::AwaitedRules(key, request, Ok(rules)) => self.serve_request(key, request, &rules),
-            Done::AwaitedRules(_, _, Err(_)) => self.context.options.metrics.request("ignored"),
+            Done::AwaitedRules(_, _, Err(_)) => self.metrics.request("ignored"),
             Done::Checkpointed(positions, result) => {
                 self.checkpoint_runs = false;
                 // A failed commit needs no handling here, because each transfer requests its checkpoint again.
@@ -427,7 +420,7 @@ impl Leader {
                 }
             }
             Done::Loaded(key, loaded) => self.finish_load(key, loaded),
-            Done::LoadedAhead | Done::Forgotten | Done::Stored(..) => {}
+            Done::Nothing | Done::Stored(..) => {}
             Done::Uploading(key, id, progress) => self.finish_upload_job(key, id, progress),
             Done::FoundUploads(partials) => self.resume_uploads(partials),
         }
@@ -445,14 +438,10 @@ impl Leader {
 
     /// Executes all pending outputs of a session, then schedules its timer.
     fn drain_outputs(&mut self, key: SessionKey) {
-        while let Some(session) = self
-            .sessions
-            .get_mut(&key)
-            .filter(|session| !session.is_dormant())
+        while let Some(session) = self.sessions.get_mut(&key)
+            && !session.is_dormant()
+            && let Some(output) = session.transfer.poll_output()
         {
-            let Some(output) = session.transfer.poll_output() else {
-                break;
-            };
             let sends = matches!(output, Output::SendOack | Output::SendData { .. });
             if sends && session.transfer.is_client_silent() && !self.egress.socket.has_room() {
                 // Drop the packet. The transfer's timer will retransmit it.
@@ -460,22 +449,15 @@ impl Leader {
             }
             match output {
                 Output::SendOack => {
-                    let oack = session.fixed.oack.clone();
-                    self.egress.send(key, &oack, oack.len());
-                    self.context.options.metrics.sent(1, 0);
+                    self.egress
+                        .send(key, &session.fixed.oack, session.fixed.oack.len());
+                    self.metrics.sent(1, 0);
                 }
                 Output::SendData { first, count } => self.send_data(key, first, count),
                 Output::Checkpoint(block) if is_volatile(session.id) => {
-                    let (id, inline) = (session.id, session.inline.clone());
-                    let stored =
-                        self.context
-                            .volatile
-                            .store(self.term, id, Some(block), &session.fixed, inline);
-                    self.jobs.push(
-                        stored
-                            .map(move |is_stored| Done::Stored(id, block, is_stored))
-                            .boxed(),
-                    );
+                    let (id, inline, volatile) = (session.id, session.inline.clone(), &self.context.volatile);
+                    let stored = volatile.store(self.term, id, Some(block), &session.fixed, inline);
+                    self.start_job(stored.map(move |is_stored| Done::Stored(id, block, is_stored)));
                     self.awaits_quorum = true;
                 }
                 Output::Checkpoint(block) => {
@@ -518,20 +500,8 @@ impl Leader {
         let session = self.sessions.remove(&key)?;
         self.keys.remove(&session.id);
         self.egress.routes.forget(key);
-        self.context.options.metrics.ended(end);
-        self.context.options.metrics.sessions(self.sessions.len());
-        self.context
-            .options
-            .metrics
-            .request_log()
-            .download_ended(&EndedDownload {
-                id: session.id.0,
-                fixed: &session.fixed,
-                acked: session.acked(),
-                blocks_sent: session.sent,
-                time: self.now() - session.since,
-                end,
-            });
+        self.metrics.sessions(self.sessions.len());
+        session.report_end(&self.metrics, end, self.now());
         Some(session.id)
     }
 }

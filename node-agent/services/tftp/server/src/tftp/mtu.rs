@@ -1,11 +1,12 @@
 //! Limits the block size to the path MTU.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 
 use rustix::net::sockopt;
 
 use crate::requests::LiveSettings;
+use crate::tftp::socket::unspecified;
 
 /// Headers of IPv4 (RFC 791 §3.1, without options), UDP (RFC 768) and DATA (RFC 1350 §5).
 const IPV4_HEADERS: u32 = 20 + 8 + 4;
@@ -19,25 +20,19 @@ pub(super) fn unfragmented_block_max(options: &LiveSettings, client: SocketAddr)
         return u16::MAX;
     }
     let client = SocketAddr::new(client.ip().to_canonical(), client.port());
-    let largest = path_mtu(client).map(|bytes| {
-        let headers = if client.is_ipv4() {
-            IPV4_HEADERS
-        } else {
-            IPV6_HEADERS
-        };
-        bytes.saturating_sub(headers)
-    });
+    let headers = if client.is_ipv4() {
+        IPV4_HEADERS
+    } else {
+        IPV6_HEADERS
+    };
+    let largest = path_mtu(client).map(|bytes| bytes.saturating_sub(headers));
     // Without a route to the client nothing can be sent anyway, so any limit will do.
     largest.map_or(u16::MAX, |bytes| u16::try_from(bytes).unwrap_or(u16::MAX))
 }
 
 /// Queries the kernel for the path MTU to `client`. No packet is sent.
 fn path_mtu(client: SocketAddr) -> io::Result<u32> {
-    let unspecified = match client {
-        SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
-        SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
-    };
-    let socket = UdpSocket::bind(unspecified)?;
+    let socket = UdpSocket::bind((unspecified(client).ip(), 0))?;
     socket.connect(client)?;
     let bytes = match client {
         SocketAddr::V4(_) => sockopt::ip_mtu(&socket),

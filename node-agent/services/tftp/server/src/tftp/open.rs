@@ -1,13 +1,13 @@
 //! Opens a download: resolves the file, fetches its content if needed, negotiates the options, and commits the session.
 //! No packet is sent before that.
 
-use std::sync::Arc;
+use std::borrow::Cow;
 
 use base::error_chain;
 use bytes::Bytes;
 use replication::{ProposeError, RulesInForce};
 use tftp_core::netascii;
-use tftp_core::packet::{self, ErrorCode, Mode, Request};
+use tftp_core::packet::{self, ErrorCode, Limits, Negotiated, Request};
 use tftp_core::path::FilePath;
 use tftp_core::refusal::Refusal;
 use tftp_core::state::{Command, ContentHash, NewSession, Outcome, SessionId, SessionKey, TransferMode};
@@ -20,6 +20,7 @@ use crate::rules::names::map_file::NameRequest;
 use crate::rules::names::{Login, Resolution, RuleSettings};
 use crate::rules::template::TemplateRequest;
 use crate::rules::templates::RenderError;
+use crate::rules::uploads::transfer_mode;
 use crate::tftp::mtu::unfragmented_block_max;
 use crate::tftp::socket::is_broadcast_or_multicast;
 use crate::tftp::{Context, volatile};
@@ -31,12 +32,15 @@ const LOOP_PORTS: [u16; 7] = [0, 7, 17, 19, 53, 69, 123];
 const REOPEN_MAX: usize = 3;
 
 /// A read request after name resolution.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) struct ReadRequest {
+    pub(crate) key: SessionKey,
+    /// The request as the client sent it.
+    pub(crate) request: Request,
     pub(crate) path: FilePath,
     pub(crate) mode: TransferMode,
     /// The settings of the matching name rules.
-    pub(crate) terms: RuleSettings,
+    terms: RuleSettings,
 }
 
 /// The outcome of opening a session.
@@ -98,31 +102,31 @@ pub(crate) fn check(
     request: &Request,
     _: &RulesInForce,
 ) -> Result<ReadRequest, Refusal> {
-    check_without(context, key, request, &[])
+    let mode = transfer_mode(&request.mode)?;
+    let (path, terms) = resolve(context, key, request, &[])?;
+    Ok(ReadRequest {
+        key,
+        request: request.clone(),
+        path,
+        mode,
+        terms,
+    })
 }
 
-/// Like [`check`], as if the templates that have `declined` the request did not exist.
-fn check_without(
+/// Resolves a request as if the templates that have `declined` it did not exist.
+fn resolve(
     context: &Context,
     key: SessionKey,
     request: &Request,
     declined: &[FilePath],
-) -> Result<ReadRequest, Refusal> {
-    let mode = match &request.mode {
-        Mode::Octet => TransferMode::Octet,
-        Mode::Netascii => TransferMode::Netascii,
-        Mode::Mail | Mode::Unknown(_) => {
-            let message = "mode not supported: use octet or netascii";
-            return Err(Refusal::new(ErrorCode::IllegalOperation, message, "bad_mode"));
-        }
-    };
+) -> Result<(FilePath, RuleSettings), Refusal> {
     let asked = NameRequest::read(&request.path, key.client(), false);
     let naming = &context.settings().naming;
     let named = context
         .replica
         .local(|state| naming.resolve(state, asked, &Login::default(), declined, &mut |_| {}));
     match named.unless_uncached(|path| context.options.files.is_upstream(path)) {
-        Resolution::File(path, terms) => Ok(ReadRequest { path, mode, terms }),
+        Resolution::File(path, terms) => Ok((path, terms)),
         Resolution::Refused => {
             let message = "access to this file is denied";
             Err(Refusal::new(ErrorCode::AccessViolation, message, "refused"))
@@ -141,7 +145,7 @@ fn not_found() -> Refusal {
 }
 
 /// The ERROR for a missing file. On an edge cache it explains the cache miss.
-pub(super) fn missing(context: &Context, path: &FilePath) -> Refusal {
+fn missing(context: &Context, path: &FilePath) -> Refusal {
     let absent = context.options.absent.as_ref();
     match absent.and_then(|absent| absent(path)) {
         Some(why) => Refusal::new(ErrorCode::NotDefined, why, "not_cached"),
@@ -149,23 +153,22 @@ pub(super) fn missing(context: &Context, path: &FilePath) -> Refusal {
     }
 }
 
-/// Closes the `evicted` sessions, then opens the session for `request`.
+/// Closes the `evicted` sessions, then opens the session for a request.
 pub(crate) async fn open(
-    context: Arc<Context>,
+    context: &Context,
     term: u64,
-    key: SessionKey,
-    request: Request,
-    wanted: ReadRequest,
+    mut wanted: ReadRequest,
     evicted: Vec<SessionId>,
 ) -> Opened {
+    let key = wanted.key;
     if !evicted.is_empty() {
         let close = Command::Close { sessions: evicted };
         if let Err(error) = context.replica.propose(close).await {
-            return uncommitted(&context, key, &error);
+            return uncommitted(context, key, &error);
         }
     }
     for _ in 0..REOPEN_MAX {
-        let (fixed, rendered) = match agree(&context, key, &request, &wanted).await {
+        let (fixed, rendered) = match agree(context, &mut wanted).await {
             Ok((fixed, Record::Log(rendered))) => (fixed, rendered),
             Ok((fixed, Record::Volatile(inline))) => {
                 let id = context.volatile.open(term, &fixed, inline.clone()).await;
@@ -191,18 +194,15 @@ pub(crate) async fn open(
         match context.replica.propose(command).await {
             Ok(Outcome::Opened { id }) => {
                 context.volatile.set_log_unsettled(false);
-                return Opened::Session {
-                    id,
-                    fixed,
-                    inline: None,
-                };
+                let inline = None;
+                return Opened::Session { id, fixed, inline };
             }
             Ok(Outcome::TooManySessions) => return Opened::full(false),
             Ok(Outcome::TooManySessionsOfClient) => return Opened::full(true),
             // The file was replaced or removed meanwhile, so look it up again.
             Ok(_) => {}
             Err(ProposeError::StorageFull) => return Opened::LogFull,
-            Err(error) => return uncommitted(&context, key, &error),
+            Err(error) => return uncommitted(context, key, &error),
         }
     }
     // The file was replaced on every attempt. Drop the request so that the client retries; "not found" would make a
@@ -219,177 +219,144 @@ fn uncommitted(context: &Context, key: SessionKey, error: &ProposeError) -> Open
     Opened::Nothing
 }
 
-fn negotiate(
-    options: &LiveSettings,
+/// The largest block and window for a transfer in either direction, of a file with `file_len` bytes.
+pub(crate) fn limits(
+    settings: &LiveSettings,
     key: SessionKey,
-    request: &Request,
     terms: &RuleSettings,
     file_len: u64,
-) -> packet::Negotiated {
-    let (block_size_max, window_size_max) = sizes_max(options, key, terms);
-    let limits = packet::Limits {
-        block_size_max,
-        window_size_max,
+) -> Limits {
+    let declared = &settings.declared.limits;
+    let block_size_max = terms.block_size_max.unwrap_or(declared.block_size_max);
+    Limits {
+        block_size_max: unfragmented_block_max(settings, key.peer()).min(block_size_max),
+        window_size_max: terms.window_size_max.unwrap_or(declared.window_size_max),
         file_len,
-    };
-    packet::negotiate(&without_ignored_options(request, terms).options, &limits)
+    }
 }
 
-/// The largest block, in bytes, and the largest window, in blocks, for a transfer in either direction.
-pub(crate) fn sizes_max(options: &LiveSettings, key: SessionKey, terms: &RuleSettings) -> (u16, u16) {
-    let block_size_max = terms
-        .block_size_max
-        .unwrap_or(options.declared.limits.block_size_max);
-    (
-        unfragmented_block_max(options, key.peer()).min(block_size_max),
-        terms
-            .window_size_max
-            .unwrap_or(options.declared.limits.window_size_max),
-    )
-}
-
-/// Returns a copy of the request without the options that the name rules ignore.
-pub(crate) fn without_ignored_options(request: &Request, terms: &RuleSettings) -> Request {
-    let (mut filtered, ignored) = (request.clone(), &terms.ignored_options);
-    filtered
-        .options
-        .retain(|option| !ignored.contains(&option.name.to_ascii_lowercase()));
+/// The request without the options that the name rules ignore.
+pub(crate) fn without_ignored_options<'a>(request: &'a Request, terms: &RuleSettings) -> Cow<'a, Request> {
+    let mut filtered = Cow::Borrowed(request);
+    for ignored in &terms.ignored_options {
+        let options = &mut filtered.to_mut().options;
+        options.retain(|option| !option.name.eq_ignore_ascii_case(ignored));
+    }
     filtered
 }
 
-/// Whether `request` is a retransmission of the session's request, judged by whether it would get the same OACK. The
-/// port alone cannot tell: boot ROMs request first the size and then the file from the same port, and reject an OACK
-/// with options that they did not request.
-pub(crate) fn is_agreed(
-    options: &LiveSettings,
-    request: &Request,
-    terms: &RuleSettings,
-    fixed: &NewSession,
-) -> bool {
-    let agreed = negotiate(options, fixed.key, request, terms, fixed.size);
-    agreed.oack.unwrap_or_default() == fixed.oack
+impl ReadRequest {
+    /// Whether this is a retransmission of the session's request, judged by whether it would get the same OACK. The
+    /// port alone cannot tell: boot ROMs request first the size and then the file from the same port, and reject an OACK
+    /// with options that they did not request.
+    pub(crate) fn repeats(&self, context: &Context, fixed: &NewSession) -> bool {
+        (&self.path, self.mode) == (&fixed.path, fixed.mode)
+            && self.negotiate(context, fixed.size).oack.unwrap_or_default() == fixed.oack
+    }
+
+    /// Renders the file for this client, if the name rules mark it as a template, or generates a boot script. If the
+    /// template declines the request, the rules' next name takes its place here. Returns `None` for a stored file.
+    pub(super) async fn render(&mut self, context: &Context) -> Result<Option<Bytes>, Refusal> {
+        let (key, mut declined) = (self.key, Vec::new());
+        while self.terms.tables.is_some() || self.terms.generated.is_some() {
+            let asked = TemplateRequest::new(&self.request.path, key.client(), Some(key.local().ip()));
+            let (naming, files) = (context.settings().naming.clone(), &context.options.files);
+            if let Some(generated) = &self.terms.generated {
+                let bytes = naming.generate(files, (&self.path, generated), &asked, true);
+                return bytes.await.map(Some).map_err(boot_refusal);
+            }
+            match naming.render(files, &self.path, &self.terms, &asked).await {
+                Ok(bytes) => return Ok(Some(bytes)),
+                Err(RenderError::Declined(_)) => declined.push(self.path.clone()),
+                Err(error) => return Err(Refusal::new(ErrorCode::NotDefined, error.to_string(), "not_made")),
+            }
+            (self.path, self.terms) = resolve(context, key, &self.request, &declined)?;
+        }
+        Ok(None)
+    }
+
+    /// The content and size of the stored file.
+    pub(super) fn stored(&self, context: &Context) -> Result<(ContentHash, u64), Refusal> {
+        let file = context.replica.local(|state| state.lookup(&self.path));
+        let file = file.ok_or_else(|| missing(context, &self.path))?;
+        Ok((file.content, file.size))
+    }
+
+    /// Negotiates the options for rendered `bytes`. Also returns them as they are sent.
+    pub(super) fn inline_session(&self, context: &Context, mut bytes: Bytes) -> (NewSession, Bytes) {
+        let content = ContentHash::of(&bytes);
+        if self.mode == TransferMode::Netascii {
+            let mut text = Vec::new();
+            netascii::encode(&bytes, &mut text);
+            bytes = text.into();
+        }
+        (self.session(context, content, bytes.len() as u64), bytes)
+    }
+
+    /// Negotiates the options for content that has `size` bytes on the wire.
+    pub(super) fn session(&self, context: &Context, content: ContentHash, size: u64) -> NewSession {
+        let agreed = self.negotiate(context, size);
+        NewSession {
+            key: self.key,
+            path: self.path.clone(),
+            content,
+            mode: self.mode,
+            size,
+            block_size: agreed.block_size,
+            window_size: agreed.window_size,
+            timeout_ms: agreed.timeout.map_or(0, |seconds| u32::from(seconds) * 1000),
+            oack: agreed.oack.unwrap_or_default(),
+        }
+    }
+
+    /// Logs why the file's content cannot be read, and returns the ERROR for the client.
+    pub(super) fn unreadable(&self, error: impl std::fmt::Display) -> Refusal {
+        let (path, error) = (self.path.as_str(), error.to_string());
+        warn!(
+            path,
+            error, "a file's content cannot be read; the TFTP client is told to try again later"
+        );
+        let message = "the file cannot be read now: try again later";
+        Refusal::new(ErrorCode::NotDefined, message, "unreadable")
+    }
+
+    fn negotiate(&self, context: &Context, file_len: u64) -> Negotiated {
+        let limits = limits(&context.settings(), self.key, &self.terms, file_len);
+        let request = without_ignored_options(&self.request, &self.terms);
+        packet::negotiate(&request.options, &limits)
+    }
 }
 
 /// Looks up the file, renders it if it is a template, fetches its content if needed, and negotiates the options.
-async fn agree(
-    context: &Context,
-    key: SessionKey,
-    request: &Request,
-    wanted: &ReadRequest,
-) -> Result<(NewSession, Record), Refusal> {
-    let (wanted, bytes) = render(context, key, request, wanted).await?;
-    let ReadRequest { path, mode, .. } = &wanted;
-    let rendered = match bytes {
-        Some(mut bytes) if bytes.len() <= volatile::RENDERED_BYTES_MAX && context.volatile.admit(&key) => {
-            let content = ContentHash::of(&bytes);
-            if *mode == TransferMode::Netascii {
-                let mut text = Vec::new();
-                netascii::encode(&bytes, &mut text);
-                bytes = text.into();
-            }
-            let fixed = new_session(context, key, request, &wanted, (content, bytes.len() as u64));
+async fn agree(context: &Context, wanted: &mut ReadRequest) -> Result<(NewSession, Record), Refusal> {
+    let (key, store, files) = (wanted.key, &context.options.store, &context.options.files);
+    let rendered = match wanted.render(context).await? {
+        Some(bytes) if bytes.len() <= volatile::RENDERED_BYTES_MAX && context.volatile.admit(&key) => {
+            let (fixed, bytes) = wanted.inline_session(context, bytes);
             return Ok((fixed, Record::Volatile(Some(bytes))));
         }
-        Some(bytes) => Some(store_rendered(context, key, path, bytes).await?),
+        Some(bytes) => Some(store_rendered(context, wanted, bytes).await?),
         None => None,
     };
-    let file = || context.replica.local(|state| state.lookup(path));
-    let stored = rendered
-        .as_ref()
-        .map(|rendered| (rendered.content, rendered.size));
-    let stored = stored.or_else(|| file().map(|file| (file.content, file.size)));
-    let (content, size) = stored.ok_or_else(|| missing(context, path))?;
-    let unreadable = |error: String| unreadable(path, &error);
-    let store = &context.options.store;
-    // The conversion reads the whole content, and may find that it is damaged.
-    if !store.contains(&content)
-        || (*mode == TransferMode::Netascii && store.netascii(content).await.is_err())
-    {
-        context
-            .options
-            .files
-            .ensure(content)
-            .await
-            .map_err(|error| unreadable(error.to_string()))?;
-    }
-    let size = match mode {
-        TransferMode::Octet => size,
-        TransferMode::Netascii => store
-            .netascii(content)
-            .await
-            .map_err(|error| unreadable(error.to_string()))?,
+    let (content, mut size) = match &rendered {
+        Some(rendered) => (rendered.content, rendered.size),
+        None => wanted.stored(context)?,
     };
+    let is_text = wanted.mode == TransferMode::Netascii;
+    // The conversion reads the whole content, and may find that it is damaged.
+    if !store.contains(&content) || (is_text && store.netascii(content).await.is_err()) {
+        let fetched = files.ensure(content).await;
+        fetched.map_err(|error| wanted.unreadable(error))?;
+    }
+    if is_text {
+        let converted = store.netascii(content).await;
+        size = converted.map_err(|error| wanted.unreadable(error))?;
+    }
     let record = match rendered {
         None if size <= volatile::FILE_BYTES_MAX && context.volatile.admit(&key) => Record::Volatile(None),
         rendered => Record::Log(rendered),
     };
-    Ok((
-        new_session(context, key, request, &wanted, (content, size)),
-        record,
-    ))
-}
-
-/// Negotiates the options for content that has `size` bytes on the wire.
-pub(super) fn new_session(
-    context: &Context,
-    key: SessionKey,
-    request: &Request,
-    wanted: &ReadRequest,
-    (content, size): (ContentHash, u64),
-) -> NewSession {
-    let agreed = negotiate(&context.settings(), key, request, &wanted.terms, size);
-    NewSession {
-        key,
-        path: wanted.path.clone(),
-        content,
-        mode: wanted.mode,
-        size,
-        block_size: agreed.block_size,
-        window_size: agreed.window_size,
-        timeout_ms: agreed.timeout.map_or(0, |seconds| u32::from(seconds) * 1000),
-        oack: agreed.oack.unwrap_or_default(),
-    }
-}
-
-/// Logs why a file's content cannot be read, and returns the ERROR for the client.
-pub(super) fn unreadable(path: &FilePath, error: &str) -> Refusal {
-    warn!(
-        path = path.as_str(),
-        error, "a file's content cannot be read; the TFTP client is told to try again later"
-    );
-    Refusal::new(
-        ErrorCode::NotDefined,
-        "the file cannot be read now: try again later",
-        "unreadable",
-    )
-}
-
-/// Renders the file for this client, if the name rules mark it as a template, or generates a boot script. If the template declines the request, the
-/// rules' next name takes its place. Returns the file that the client gets, with its bytes if it is a template.
-pub(super) async fn render(
-    context: &Context,
-    key: SessionKey,
-    request: &Request,
-    wanted: &ReadRequest,
-) -> Result<(ReadRequest, Option<Bytes>), Refusal> {
-    let (mut wanted, mut declined) = (wanted.clone(), Vec::new());
-    while wanted.terms.tables.is_some() || wanted.terms.generated.is_some() {
-        let asked = TemplateRequest::new(&request.path, key.client(), Some(key.local().ip()));
-        let (naming, files) = (context.settings().naming.clone(), &context.options.files);
-        if let Some(generated) = &wanted.terms.generated {
-            let bytes = naming
-                .generate(files, (&wanted.path, generated), &asked, true)
-                .await;
-            return Ok((wanted, Some(bytes.map_err(boot_refusal)?)));
-        }
-        match naming.render(files, &wanted.path, &wanted.terms, &asked).await {
-            Ok(bytes) => return Ok((wanted, Some(bytes))),
-            Err(RenderError::Declined(_)) => declined.push(wanted.path),
-            Err(error) => return Err(Refusal::new(ErrorCode::NotDefined, error.to_string(), "not_made")),
-        }
-        wanted = check_without(context, key, request, &declined)?;
-    }
-    Ok((wanted, None))
+    Ok((wanted.session(context, content, size), record))
 }
 
 fn boot_refusal(fault: BootFault) -> Refusal {
@@ -400,22 +367,17 @@ fn boot_refusal(fault: BootFault) -> Refusal {
     }
 }
 
-/// Stores the rendered template `path` on a quorum.
+/// Stores a rendered template on a quorum.
 async fn store_rendered(
     context: &Context,
-    key: SessionKey,
-    path: &FilePath,
+    wanted: &ReadRequest,
     bytes: Bytes,
 ) -> Result<RenderedContent, Refusal> {
     context.replica.expect_commit();
-    context
-        .options
-        .files
-        .store_rendered(bytes)
-        .await
-        .map_err(|error| {
-            let reason = error_chain(&error);
-            warn!(peer = %key.peer(), path = path.as_str(), reason, "could not store a rendered template");
-            Refusal::new(ErrorCode::NotDefined, reason, "not_made")
-        })
+    let stored = context.options.files.store_rendered(bytes).await;
+    stored.map_err(|error| {
+        let (path, reason) = (wanted.path.as_str(), error_chain(&error));
+        warn!(peer = %wanted.key.peer(), path, reason, "could not store a rendered template");
+        Refusal::new(ErrorCode::NotDefined, reason, "not_made")
+    })
 }

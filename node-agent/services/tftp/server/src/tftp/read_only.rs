@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use replication::RulesInForce;
-use tftp_core::packet::{self, ErrorCode, Packet, Request, RequestKind};
+use tftp_core::packet::{ErrorCode, Packet, Request, RequestKind};
 use tftp_core::refusal::Refusal;
 use tftp_core::state::SessionKey;
 use tokio::sync::mpsc;
@@ -77,10 +77,7 @@ impl ReadOnlyServer {
         loop {
             socket.readable().await?;
             socket.try_receive(&mut batch)?;
-            for datagram in batch
-                .datagrams(socket.bound())
-                .filter(|datagram| !datagram.is_late())
-            {
+            for datagram in batch.datagrams(socket.bound()) {
                 self.handle(&socket, &datagram);
             }
         }
@@ -92,11 +89,12 @@ impl ReadOnlyServer {
         let Ok(Packet::Request(request)) = Packet::decode(datagram.bytes) else {
             return;
         };
-        if open::may_respond(&key)
+        if !datagram.is_late()
+            && open::may_respond(&key)
             && let Ok(rules) = self.context.replica.rules()
             && let Err(refusal) = self.start(key, &request, &rules)
         {
-            let error = refuse(&self.context, key, &request.path, &refusal);
+            let error = self.context.refuse(key, &request.path, &refusal);
             socket.send(key.peer(), key.local(), &error, error.len());
         }
     }
@@ -109,7 +107,7 @@ impl ReadOnlyServer {
     ) -> Result<(), Refusal> {
         if request.kind == RequestKind::Write {
             let message = "the server has no quorum and is read-only: upload the file later";
-            return Err(Refusal::new(ErrorCode::AccessViolation, message, "write_refused"));
+            return Err(crate::rules::uploads::refused(message));
         }
         if crate::boot::is_confirmation(&request.path) {
             let message = "the server has no quorum and cannot record a one-time boot: try again later";
@@ -127,41 +125,24 @@ impl ReadOnlyServer {
         if let Some(replaced) = self.running.remove(&key.peer()) {
             replaced.task.abort();
         }
-        let settings = self.context.settings();
-        let of_client = self
-            .running
-            .keys()
-            .filter(|peer| peer.ip() == key.client())
-            .count();
-        if self.running.len() >= DOWNLOADS_MAX.min(settings.declared.limits.sessions_max as usize)
-            || of_client >= settings.declared.limits.sessions_per_client_max as usize
+        let limits = &self.context.settings().declared.limits;
+        let of_client = self.running.keys().filter(|peer| peer.ip() == key.client());
+        if self.running.len() >= DOWNLOADS_MAX.min(limits.sessions_max as usize)
+            || of_client.count() >= limits.sessions_per_client_max as usize
         {
             let message = "too many transfers on this server: try again later";
             return Err(Refusal::new(ErrorCode::NotDefined, message, "busy"));
         }
-        let (context, request, progress) =
-            (self.context.clone(), request.clone(), Arc::<Progress>::default());
+        let progress = Arc::<Progress>::default();
+        let download = Download::start(self.context.clone(), wanted, progress.clone());
         let running = Running {
-            task: self.tasks.spawn(Download::start(
-                context,
-                key,
-                request.clone(),
-                wanted,
-                progress.clone(),
-            )),
-            request,
+            request: request.clone(),
             progress,
+            task: self.tasks.spawn(download),
         };
         self.running.insert(key.peer(), running);
         Ok(())
     }
-}
-
-/// Counts and logs a refused request, and returns the ERROR for it.
-fn refuse(context: &Context, key: SessionKey, file: &str, refusal: &Refusal) -> Vec<u8> {
-    context.options.metrics.request(refusal.result);
-    context.options.metrics.request_log().refused(key, file, refusal);
-    packet::encode_error(refusal.code, &refusal.message)
 }
 
 /// Continues the downloads that other members hand over. Never returns.

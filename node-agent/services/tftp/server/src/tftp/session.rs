@@ -1,13 +1,16 @@
-//! One running download on the leader: the pure state machine, plus the state needed to send its blocks.
+//! One running download: the pure state machine, plus the state needed to send its blocks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tftp_core::packet::Packet;
-use tftp_core::state::{NewSession, SessionId, SessionRecord, TransferMode};
-use tftp_core::transfer::{DownloadParams, Input, Limits, Position, ResumeState, Transfer};
+use tftp_core::state::{NewSession, SessionId, SessionKey, TransferMode};
+use tftp_core::transfer::{DownloadParams, End, Input, Limits, Position, ResumeState, Transfer};
 
 use crate::content::BlobKey;
+use crate::requests::Metrics;
+use crate::requests::request_log::EndedDownload;
 
 /// A running download.
 pub(crate) struct Session {
@@ -64,14 +67,14 @@ impl Session {
     /// Resumes a session that a previous leader opened. Nothing is sent until `until`, or until the client sends a
     /// packet.
     pub(crate) fn resume(
-        record: &SessionRecord,
+        (id, fixed): (SessionId, NewSession),
         known: ResumeState,
         until: Duration,
         limits: Limits,
         now: Duration,
     ) -> Self {
-        let transfer = Transfer::resume(terms(&record.fixed), limits, known, now);
-        let mut session = Self::new(record.id, record.fixed.clone(), transfer, now);
+        let transfer = Transfer::resume(terms(&fixed), limits, known, now);
+        let mut session = Self::new(id, fixed, transfer, now);
         // The other members already know this position, so it need not be published.
         session.published = session.acked();
         session.dormant = Some(Dormant { known, limits, until });
@@ -99,12 +102,9 @@ impl Session {
     /// Starts sending for a download that was inherited from the previous leader. Called when its client sends a
     /// packet, or its start time comes.
     pub(crate) fn wake(&mut self, now: Duration) {
-        if let Some(Dormant {
-            mut known, limits, ..
-        }) = self.dormant.take()
-        {
-            known.silent_for += now.saturating_sub(self.since);
-            self.transfer = Transfer::resume(terms(&self.fixed), limits, known, now);
+        if let Some(mut dormant) = self.dormant.take() {
+            dormant.known.silent_for += now.saturating_sub(self.since);
+            self.transfer = Transfer::resume(terms(&self.fixed), dormant.limits, dormant.known, now);
         }
     }
 
@@ -164,13 +164,28 @@ impl Session {
 
     /// Whether this leader knows the client's position better than it did when it resumed the download.
     pub(crate) fn has_newer_position(&self) -> bool {
-        !self.transfer.is_unheard() || self.is_position_exact()
+        !self.transfer.is_unheard() || self.transfer.is_position_exact()
     }
 
-    /// Whether this leader knows the client's exact position. That holds when the client cannot have any unacknowledged
-    /// block from a previous leader.
-    pub(crate) fn is_position_exact(&self) -> bool {
-        self.transfer.is_position_exact()
+    /// Counts and records the start of a download whose client has asked for `name`.
+    pub(crate) fn report_start(&self, metrics: &Metrics, name: &str) {
+        metrics.request("opened");
+        metrics
+            .request_log()
+            .download_started(self.id.0, name, &self.fixed);
+    }
+
+    /// Counts, logs and records the end of the download.
+    pub(crate) fn report_end(&self, metrics: &Metrics, end: End, now: Duration) {
+        metrics.ended(end);
+        metrics.request_log().download_ended(&EndedDownload {
+            id: self.id.0,
+            fixed: &self.fixed,
+            acked: self.acked(),
+            blocks_sent: self.sent,
+            time: now - self.since,
+            end,
+        });
     }
 
     /// The offset and length of `block` in the file.
@@ -182,7 +197,16 @@ impl Session {
     }
 }
 
-pub(super) fn terms(fixed: &NewSession) -> DownloadParams {
+/// The entries of `transfers` whose client has the same IP address as that of `key`.
+pub(crate) fn of_client<T>(
+    transfers: &BTreeMap<SessionKey, T>,
+    key: SessionKey,
+) -> impl Iterator<Item = (&SessionKey, &T)> {
+    let from_first = transfers.range(SessionKey::first_of(key.client())..);
+    from_first.take_while(move |(other, _)| other.client() == key.client())
+}
+
+fn terms(fixed: &NewSession) -> DownloadParams {
     DownloadParams {
         length: fixed.size,
         block_size: fixed.block_size,

@@ -83,7 +83,7 @@ pub(crate) struct ServerSocket {
 
 /// Buffers for one batch of datagrams.
 pub(crate) struct Batch {
-    buffers: Vec<Vec<u8>>,
+    buffers: [Vec<u8>; BATCH_SIZE],
     metas: [RecvMeta; BATCH_SIZE],
     filled: usize,
     /// The time of the last receive since the Unix epoch, on the clock that the kernel uses for datagram timestamps.
@@ -97,7 +97,7 @@ impl Batch {
     pub(crate) fn new(address_moves: bool, takes_files: bool) -> Self {
         let bytes = if takes_files { LARGE_BYTES } else { SMALL_BYTES };
         Self {
-            buffers: vec![vec![0; bytes]; BATCH_SIZE],
+            buffers: std::array::from_fn(|_| vec![0; bytes]),
             metas: [RecvMeta::default(); BATCH_SIZE],
             filled: 0,
             received_at: Duration::ZERO,
@@ -201,12 +201,7 @@ impl ServerSocket {
     /// Receives the queued datagrams, if any, without blocking.
     pub(crate) fn try_receive(&mut self, batch: &mut Batch) -> io::Result<()> {
         batch.filled = 0;
-        let mut slices: [IoSliceMut<'_>; BATCH_SIZE] = {
-            let mut buffers = batch.buffers.iter_mut();
-            std::array::from_fn(|_| {
-                IoSliceMut::new(buffers.next().map_or(&mut [], |buffer| buffer.as_mut_slice()))
-            })
-        };
+        let mut slices = batch.buffers.each_mut().map(|buffer| IoSliceMut::new(buffer));
         let socket = self.socket.get_ref();
         match self.state.recv(socket.into(), &mut slices, &mut batch.metas) {
             Ok(filled) => {
@@ -215,19 +210,13 @@ impl ServerSocket {
                 // A partly filled batch means that the queue is empty. Remembering that saves one receive call per
                 // block.
                 self.drained = filled < BATCH_SIZE;
-                Ok(())
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                self.drained = true;
-                Ok(())
-            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.drained = true,
             // An ICMP error caused by an earlier send to a client that is gone. The socket itself is fine.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                self.drained = false;
-                Ok(())
-            }
-            Err(error) => Err(error),
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => self.drained = false,
+            Err(error) => return Err(error),
         }
+        Ok(())
     }
 
     /// How many packets of `bytes` each fit in one send.
@@ -274,10 +263,7 @@ impl ServerSocket {
     /// there for seconds while the kernel tries to resolve its address. Packets to unresponsive clients are therefore
     /// sent only while this is true, which reserves the other half for responsive ones.
     pub(crate) fn has_room(&self) -> bool {
-        let now = Timespec {
-            tv_sec: 0,
-            tv_nsec: 0,
-        };
+        let now = Timespec::default();
         let mut polled = [PollFd::new(self.socket.get_ref(), PollFlags::OUT)];
         // Linux reports a UDP socket as writable below half full (sock_writeable). If `poll` is interrupted, assume
         // room.

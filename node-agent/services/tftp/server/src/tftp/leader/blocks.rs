@@ -3,8 +3,9 @@
 use std::ops::Range;
 
 use futures::FutureExt as _;
-use tftp_core::packet::{self, DATA_HEADER_BYTES};
+use tftp_core::packet::{DATA_HEADER_BYTES, data_header};
 use tftp_core::state::{SessionId, SessionKey};
+use tftp_core::transfer::wire_number;
 use tracing::warn;
 
 use super::{Done, Leader};
@@ -31,11 +32,7 @@ impl Packets {
         for block in blocks {
             let (offset, length) = session.extent(block);
             let header_at = self.bytes.len();
-            #[expect(
-                clippy::cast_possible_truncation,
-                reason = "the wire carries the low 16 bits; they roll over to 0"
-            )]
-            self.bytes.extend_from_slice(&packet::data_header(block as u16));
+            self.bytes.extend_from_slice(&data_header(wire_number(block)));
             if let Some(inline) = &session.inline {
                 let rest = usize::try_from(offset)
                     .ok()
@@ -74,9 +71,7 @@ impl Leader {
             if next > start {
                 self.egress.send(key, &self.packets.bytes, segment);
                 let headers = (next - start) * DATA_HEADER_BYTES as u64;
-                self.context
-                    .options
-                    .metrics
+                self.metrics
                     .sent(next - start, self.packets.bytes.len() as u64 - headers);
                 session.sent += next - start;
             }
@@ -98,19 +93,13 @@ impl Leader {
 
     /// Loads the chunk that a session's pending blocks need: from disk, from a peer, or by netascii conversion.
     fn load(&mut self, key: SessionKey, chunk: u64) {
-        let Some(session) = self.sessions.get_mut(&key) else {
+        let Some(session) = self.sessions.get_mut(&key).filter(|session| !session.loading) else {
             return;
         };
-        if session.loading {
-            return;
-        }
         session.loading = true;
-        let (blob, store, files) = (
-            session.blob,
-            self.context.options.store.clone(),
-            self.context.options.files.clone(),
-        );
-        let job = async move {
+        let (blob, context) = (session.blob, self.context.clone());
+        self.start_job(async move {
+            let (store, files) = (&context.options.store, &context.options.files);
             let loaded = match store.load(&blob, chunk).await {
                 Err(ContentError::Missing(content)) => match files.ensure(content).await {
                     Ok(_) => store.load(&blob, chunk).await,
@@ -119,8 +108,7 @@ impl Leader {
                 loaded => loaded,
             };
             Done::Loaded(key, loaded.map(drop))
-        };
-        self.jobs.push(job.boxed());
+        });
     }
 
     /// Read-ahead: loads the next chunk before it is needed.
@@ -137,16 +125,7 @@ impl Leader {
         let (blob, store) = (session.blob, self.context.options.store.clone());
         if store.chunk(&blob, ahead).is_none() {
             // Ignore errors here. They are reported when the chunk is actually needed.
-            self.jobs.push(
-                async move {
-                    store
-                        .load(&blob, ahead)
-                        .await
-                        .map(drop)
-                        .map_or(Done::LoadedAhead, |()| Done::LoadedAhead)
-                }
-                .boxed(),
-            );
+            self.start_job(async move { store.load(&blob, ahead).await }.map(|_| Done::Nothing));
         }
     }
 

@@ -3,13 +3,11 @@
 
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use tftp_core::state::{Command, SessionId};
 use tracing::info;
 
 use super::{Done, Leader, PUBLISH_INTERVAL, PUBLISH_INTERVAL_MAX, PUBLISH_INTERVAL_PER_CLIENT};
 use crate::requests::positions;
-use crate::tftp::session::Session;
 use crate::tftp::volatile::is_volatile;
 
 /// Maximum number of positions in one message.
@@ -30,30 +28,17 @@ impl Leader {
         if !self.checkpoint_runs && !self.checkpoints.is_empty() {
             self.checkpoint_runs = true;
             let positions: Vec<_> = std::mem::take(&mut self.checkpoints).into_iter().collect();
-            let replica = self.context.replica.clone();
-            let job = async move {
-                let result = replica
-                    .propose(Command::Checkpoint {
-                        positions: positions.clone(),
-                    })
-                    .await;
-                Done::Checkpointed(positions, result)
+            let command = Command::Checkpoint {
+                positions: positions.clone(),
             };
-            self.jobs.push(job.boxed());
+            let replica = self.context.replica.clone();
+            self.start_job(async move { Done::Checkpointed(positions, replica.propose(command).await) });
         }
         if !self.close_runs && !self.closing.is_empty() && self.now() >= self.close_at {
             self.close_runs = true;
-            let sessions = std::mem::take(&mut self.closing);
-            let replica = self.context.replica.clone();
-            let job = async move {
-                let result = replica
-                    .propose(Command::Close {
-                        sessions: sessions.clone(),
-                    })
-                    .await;
-                Done::Closed(sessions, result)
-            };
-            self.jobs.push(job.boxed());
+            let (ids, sessions) = (self.closing.clone(), std::mem::take(&mut self.closing));
+            let (command, replica) = (Command::Close { sessions }, self.context.replica.clone());
+            self.start_job(async move { Done::Closed(ids, replica.propose(command).await) });
         }
     }
 
@@ -95,7 +80,7 @@ impl Leader {
     ///
     /// A successor that trusted inexact positions would never find the clients that are further ahead.
     pub(super) fn publish_final_positions(&mut self, is_over: bool) {
-        self.context.options.metrics.sessions(0);
+        self.metrics.sessions(0);
         let acked: Vec<_> = self
             .sessions
             .values()
@@ -113,7 +98,8 @@ impl Leader {
         }
         // Send all positions in a single message. With several messages, the one marked as final could arrive although
         // another was dropped.
-        let is_exact = is_over && self.sessions.values().all(Session::is_position_exact);
+        let mut sessions = self.sessions.values();
+        let is_exact = is_over && sessions.all(|session| session.transfer.is_position_exact());
         self.context.replica.tell(positions::message(acked, is_exact));
     }
 }

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use replication::{NoRules, RulesInForce};
 use tftp_core::packet::{self, ErrorCode, Mode, PROBE_MODE, Request, RequestKind};
 use tftp_core::refusal::Refusal;
@@ -12,7 +11,7 @@ use tftp_core::transfer::{End, Input};
 
 use super::{Done, Leader};
 use crate::tftp::open::{self, Opened, ReadRequest};
-use crate::tftp::session::Session;
+use crate::tftp::session::{Session, of_client};
 use crate::tftp::volatile::is_volatile;
 
 /// Maximum number of sessions being opened at once. Further requests are dropped, and their clients retry.
@@ -29,8 +28,9 @@ const EVICTION_PAUSE: Duration = Duration::from_millis(20);
 
 /// A read request whose session is being opened.
 pub(super) struct PendingOpen {
-    request: Request,
     wanted: ReadRequest,
+    /// When the opening began.
+    since: Duration,
     /// Whether idle sessions have already been evicted for this request.
     has_evicted: bool,
     /// A later, different request from the same client, which supersedes this one.
@@ -42,7 +42,7 @@ pub(super) struct PendingOpen {
 impl Leader {
     pub(super) fn handle_request(&mut self, key: SessionKey, request: Request) {
         if !open::may_respond(&key) {
-            return self.context.options.metrics.request("ignored");
+            return self.metrics.request("ignored");
         }
         let is_read =
             request.kind == RequestKind::Read && matches!(request.mode, Mode::Octet | Mode::Netascii);
@@ -51,21 +51,19 @@ impl Leader {
             && let Some(written) = self.context.options.files.await_written(&request.path)
         {
             let replica = self.context.replica.clone();
-            let job = async move {
+            return self.start_job(async move {
                 written.await;
                 Done::AwaitedRules(key, request, replica.await_rules().await)
-            };
-            return self.jobs.push(job.boxed());
+            });
         }
         match self.context.replica.rules() {
             Ok(rules) => self.serve_request(key, request, &rules),
             Err(NoRules::Pending) if self.jobs.len() < OPENING_MAX => {
                 let replica = self.context.replica.clone();
-                let job = async move { Done::AwaitedRules(key, request, replica.await_rules().await) };
-                self.jobs.push(job.boxed());
+                self.start_job(async move { Done::AwaitedRules(key, request, replica.await_rules().await) });
             }
             // An ERROR would end the client's boot, whereas its retry reaches the next leader.
-            Err(_) => self.context.options.metrics.request("ignored"),
+            Err(_) => self.metrics.request("ignored"),
         }
     }
 
@@ -74,7 +72,10 @@ impl Leader {
             return self.send_error(key, ErrorCode::IllegalOperation, packet::PROBE_RESPONSE);
         }
         if request.kind == RequestKind::Write {
-            return self.handle_write(key, &request, rules);
+            if let Err(refusal) = self.handle_write(key, &request, rules) {
+                self.refuse(key, &request.path, &refusal);
+            }
+            return;
         }
         if self.context.replica.are_commits_slow() && self.can_bypass_log(key, &request) {
             if let Some(opening) = self.opening.get_mut(&key) {
@@ -83,7 +84,7 @@ impl Leader {
             return self.bypass_log(key, &request, rules);
         }
         if let Some(opening) = self.opening.get_mut(&key) {
-            opening.then = (opening.is_abandoned || opening.request != request).then_some(request);
+            opening.then = (opening.is_abandoned || opening.wanted.request != request).then_some(request);
             return;
         }
         let wanted = match open::check(&self.context, key, &request, rules) {
@@ -93,19 +94,16 @@ impl Leader {
         let now = self.now();
         if let Some(session) = self.sessions.get_mut(&key)
             && session.acked().is_none()
-            && session.fixed.path == wanted.path
-            && session.fixed.mode == wanted.mode
-            && open::is_agreed(&self.context.settings(), &request, &wanted.terms, &session.fixed)
+            && wanted.repeats(&self.context, &session.fixed)
         {
             // The client retransmitted its request, because our first response was lost or delayed.
             session.wake(now);
             session.transfer.handle(Input::RepeatedRequest, now);
             return self.drain_outputs(key);
         }
-        if self.opening.len() >= OPENING_MAX {
-            return;
+        if self.opening.len() < OPENING_MAX {
+            self.open(wanted, Vec::new());
         }
-        self.open(key, request, wanted, Vec::new());
     }
 
     /// A new download that the log cannot take is served without it. It then uses its own port, which cannot work behind NAT.
@@ -122,32 +120,25 @@ impl Leader {
     }
 
     /// Starts opening a session in the background. The `evicted` sessions are closed in the log first.
-    fn open(&mut self, key: SessionKey, request: Request, wanted: ReadRequest, mut evicted: Vec<SessionId>) {
+    fn open(&mut self, wanted: ReadRequest, mut evicted: Vec<SessionId>) {
         let opening = PendingOpen {
-            request: request.clone(),
             wanted: wanted.clone(),
+            since: self.now(),
             has_evicted: !evicted.is_empty(),
             then: None,
             is_abandoned: false,
         };
-        let (context, term, since) = (self.context.clone(), self.term, self.now());
+        let (context, term, key) = (self.context.clone(), self.term, wanted.key);
         let full = self.check_limits(key);
         self.opening.insert(key, opening);
         for id in evicted.extract_if(.., |id| is_volatile(*id) || full.is_some()) {
             self.close(id);
         }
         if let Some(full) = full {
-            return self.finish_opening(key, full, since);
+            return self.finish_opening(key, full);
         }
         self.awaits_quorum = true;
-        let job = async move {
-            Done::Opened {
-                key,
-                opened: open::open(context, term, key, request, wanted, evicted).await,
-                since,
-            }
-        };
-        self.jobs.push(job.boxed());
+        self.start_job(async move { Done::Opened(key, open::open(&context, term, wanted, evicted).await) });
     }
 
     /// Returns [`Opened::Full`] if a session for `key` would exceed a limit. The log counts only its own sessions.
@@ -158,57 +149,37 @@ impl Leader {
         if reaches(others, settings.declared.limits.sessions_max) {
             return Some(Opened::full(false));
         }
-        let (first, is_own) = (SessionKey::first_of(key.client()), |other: &&SessionKey| {
-            other.client() == key.client()
-        });
-        let running = self
-            .sessions
-            .range(first..)
-            .map(|(other, _)| other)
-            .take_while(is_own);
-        let opening = self
-            .opening
-            .range(first..)
-            .map(|(other, _)| other)
-            .take_while(is_own);
-        let (own, limit) = (
-            running.chain(opening).filter(|other| **other != key),
-            settings.declared.limits.sessions_per_client_max,
-        );
+        let running = of_client(&self.sessions, key).map(|(other, _)| other);
+        let opening = of_client(&self.opening, key).map(|(other, _)| other);
+        let own = running.chain(opening).filter(|other| **other != key);
+        let limit = settings.declared.limits.sessions_per_client_max;
         (reaches(others, limit) && reaches(own.count(), limit)).then(|| Opened::full(true))
     }
 
     /// Evicts the longest-idle sessions to make room; nearly all such clients have been switched off. Returns the
     /// session IDs, which the caller must still close.
-    fn evict_idle(&mut self, key: SessionKey, of_client: bool) -> Vec<SessionId> {
+    fn evict_idle(&mut self, key: SessionKey, is_of_client: bool) -> Vec<SessionId> {
         let now = self.now();
         let silence = |(other, session): (&SessionKey, &Session)| (session.silent_for(now), *other);
-        let idle = if of_client {
-            let own = self.sessions.range(SessionKey::first_of(key.client())..);
-            own.take_while(|(other, _)| other.client() == key.client())
-                .map(silence)
-                .collect()
-        } else if now < self.evict_at {
-            return Vec::new();
-        } else {
-            self.sessions.iter().map(silence).collect()
+        let idle = match is_of_client {
+            true => of_client(&self.sessions, key).map(silence).collect(),
+            false if now < self.evict_at => return Vec::new(),
+            false => self.sessions.iter().map(silence).collect(),
         };
         let idle_min = self.context.settings().patience().idle_max / EVICTION_IDLE_DIVISOR;
         let evicted = longest_idle(idle, idle_min);
-        if evicted.is_empty() && !of_client {
+        if evicted.is_empty() && !is_of_client {
             self.evict_at = now + EVICTION_PAUSE;
         }
-        evicted
-            .into_iter()
-            .filter_map(|other| self.forget(other, End::Idle))
-            .collect()
+        let forget = |other| self.forget(other, End::Idle);
+        evicted.into_iter().filter_map(forget).collect()
     }
 
-    pub(super) fn finish_opening(&mut self, key: SessionKey, opened: Opened, since: Duration) {
+    pub(super) fn finish_opening(&mut self, key: SessionKey, opened: Opened) {
         let Some(opening) = self.opening.remove(&key) else {
             return;
         };
-        let request = opening.request;
+        let request = &opening.wanted.request;
         if opening.then.is_some() || opening.is_abandoned {
             // The client has sent a second, different request meanwhile. Do not respond to the first one, because the
             // client would take that as the response to the second.
@@ -220,33 +191,23 @@ impl Leader {
             }
             return;
         }
-        let metrics = &self.context.options.metrics;
+        let now = self.now();
         match opened {
             Opened::Session { id, fixed, inline } => {
-                let now = self.now();
-                metrics.request("opened");
-                metrics.opened_after((now - since).as_secs_f64());
-                metrics
-                    .request_log()
-                    .download_started(id.0, &request.path, &fixed);
                 let mut session = Session::open(id, fixed, self.context.settings().patience(), now);
                 session.inline = inline;
-                self.admit(key, session);
+                session.report_start(&self.metrics, &request.path);
+                self.metrics.opened_after((now - opening.since).as_secs_f64());
+                self.enter(session);
+                self.drain_outputs(key);
             }
-            Opened::Full { of_client, refusal } => {
-                let evicted = if opening.has_evicted {
-                    Vec::new()
-                } else {
-                    self.evict_idle(key, of_client)
-                };
-                if evicted.is_empty() {
-                    self.refuse(key, &request.path, &refusal);
-                } else {
-                    self.open(key, request, opening.wanted, evicted);
-                }
-            }
+            Opened::Full { refusal, .. } if opening.has_evicted => self.refuse(key, &request.path, &refusal),
+            Opened::Full { of_client, refusal } => match self.evict_idle(key, of_client) {
+                evicted if evicted.is_empty() => self.refuse(key, &request.path, &refusal),
+                evicted => self.open(opening.wanted, evicted),
+            },
             Opened::LogFull => match self.context.replica.rules() {
-                Ok(rules) if self.can_bypass_log(key, &request) => self.bypass_log(key, &request, &rules),
+                Ok(rules) if self.can_bypass_log(key, request) => self.bypass_log(key, request, &rules),
                 _ => {
                     let message = "the server's disk is full: free some space there";
                     let refusal = Refusal::new(ErrorCode::DiskFull, message, "disk_full");
@@ -254,20 +215,14 @@ impl Leader {
                 }
             },
             Opened::Refused(refusal) => self.refuse(key, &request.path, &refusal),
-            Opened::Nothing => metrics.request("unknown"),
+            Opened::Nothing => self.metrics.request("unknown"),
         }
     }
 
-    /// Responds to a request for `file` with an ERROR, and logs it. Administrators rely on that log line to find out
-    /// why a device does not boot.
+    /// Responds to a request for `file` with an ERROR, and logs it.
     pub(super) fn refuse(&self, key: SessionKey, file: &str, refusal: &Refusal) {
-        self.context.options.metrics.request(refusal.result);
-        self.context
-            .options
-            .metrics
-            .request_log()
-            .refused(key, file, refusal);
-        self.send_error(key, refusal.code, &refusal.message);
+        let error = self.context.refuse(key, file, refusal);
+        self.egress.send(key, &error, error.len());
     }
 
     pub(super) fn send_error(&self, key: SessionKey, code: ErrorCode, message: &str) {

@@ -30,10 +30,8 @@ impl Leader {
     /// Resumes every live session. Datagrams that queued up since the old leader failed are read first, because a
     /// queued ACK gives the client's exact position. Then packets are sent, to the most recently active clients first.
     pub(super) fn take_over(&mut self, batch: &mut Batch, rows: &BTreeMap<u64, Bytes>) {
-        let records: Vec<_> = self
-            .context
-            .replica
-            .local(|state| state.sessions().cloned().collect());
+        let replica = &self.context.replica;
+        let records = replica.local(|state| state.sessions().cloned().collect());
         let (records, replaced) = volatile::newest(rows, records);
         replaced.into_iter().for_each(|id| self.close(id));
         let exact = self.context.position_table.is_exact_for(self.term);
@@ -58,10 +56,11 @@ impl Leader {
                 None => turn,
             };
             turn += CLIENT_GAP;
-            let mut session = Session::resume(&record, known, until, self.context.settings().patience(), now);
+            let limits = self.context.settings().patience();
+            let mut session = Session::resume((record.id, record.fixed), known, until, limits, now);
             session.inline = inline;
-            self.context.options.metrics.resumed();
-            self.enter(record.fixed.key, session);
+            self.metrics.resumed();
+            self.enter(session);
         }
         if self.egress.is_lease_valid() {
             self.receive(batch);

@@ -15,20 +15,15 @@ impl Leader {
             && at <= now
         {
             self.timers.pop();
-            let Some(key) = self.keys.get(&id).copied() else {
-                continue;
-            };
-            let Some(session) = self.sessions.get_mut(&key) else {
-                continue;
-            };
-            if session.scheduled != at {
-                continue;
-            }
-            session.scheduled = Duration::MAX;
-            if session.fire(now) {
-                self.end(key, End::Idle);
-            } else {
-                self.drain_outputs(key);
+            if let Some(&key) = self.keys.get(&id)
+                && let Some(session) = self.sessions.get_mut(&key)
+                && session.scheduled == at
+            {
+                session.scheduled = Duration::MAX;
+                match session.fire(now) {
+                    true => self.end(key, End::Idle),
+                    false => self.drain_outputs(key),
+                }
             }
         }
     }
@@ -41,23 +36,10 @@ impl Leader {
         {
             self.timers.pop();
         }
-        let timer = self
-            .timers
-            .peek()
-            .map_or(Duration::from_secs(3600), |Reverse((at, _))| *at);
-        let publish = if self.unpublished.is_empty() {
-            Duration::MAX
-        } else {
-            self.next_publish_at()
-        };
-        let close = if self.closing.is_empty() || self.close_runs {
-            Duration::MAX
-        } else {
-            self.close_at
-        };
-        timer
-            .min(publish)
-            .min(close)
-            .min(self.incoming.deadline.unwrap_or(Duration::MAX))
+        let timer = self.timers.peek().map(|Reverse((at, _))| *at);
+        let publish = (!self.unpublished.is_empty()).then(|| self.next_publish_at());
+        let close = (!self.closing.is_empty() && !self.close_runs).then_some(self.close_at);
+        let others = [publish, close, self.incoming.deadline].into_iter().flatten();
+        others.fold(timer.unwrap_or(Duration::from_secs(3600)), Duration::min)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base::error_chain;
 use futures::FutureExt as _;
+use replication::RulesInForce;
 use tftp_core::packet::{self, ErrorCode, Request};
 use tftp_core::refusal::Refusal;
 use tftp_core::state::{FileVersion, SessionKey};
@@ -17,8 +18,9 @@ use super::{Done, Leader};
 use crate::content::ContentError;
 use crate::files::{FAST_UPLOADS_MAX, PartialUpload, PutError, UploadSpec};
 use crate::rules::upload_rate::{TOO_SLOW, UploadRate};
-use crate::rules::uploads::WriteRequest;
+use crate::rules::uploads::refused;
 use crate::tftp::open;
+use crate::tftp::session::of_client;
 
 /// Maximum number of uploads being received or stored: a site's switches save their configurations at the same moment.
 /// Further requests get ERROR 0.
@@ -51,12 +53,16 @@ pub(super) struct IncomingUploads {
 }
 
 impl IncomingUploads {
+    /// The uploads that are being received or stored.
+    fn active(&self) -> impl Iterator<Item = &RunningUpload> {
+        self.running.values().filter(|running| !running.upload.lingers())
+    }
+
     /// Large windows take memory, so only the first uploads get one. A retransmitted request gets its former response.
     fn window_size_max(&self, key: SessionKey) -> u16 {
-        let is_active = |running: &&RunningUpload| !running.upload.lingers();
-        match self.running.get(&key).filter(is_active) {
+        match self.running.get(&key).filter(|own| !own.upload.lingers()) {
             Some(own) => own.partial.spec.window_size,
-            None if self.running.values().filter(is_active).count() < FAST_UPLOADS_MAX => u16::MAX,
+            None if self.active().count() < FAST_UPLOADS_MAX => u16::MAX,
             None => 1,
         }
     }
@@ -71,134 +77,91 @@ pub(super) enum UploadEvent {
 }
 
 impl Leader {
-    pub(super) fn handle_write(&mut self, key: SessionKey, request: &Request, _: &replication::RulesInForce) {
-        let now = self.now();
-        let options = &self.context.settings();
+    pub(super) fn handle_write(
+        &mut self,
+        key: SessionKey,
+        request: &Request,
+        _: &RulesInForce,
+    ) -> Result<(), Refusal> {
+        let (now, settings) = (self.now(), self.context.settings());
         if self.context.options.absent.is_some() {
             let message = "this server is a cache: upload the file to its upstream group";
-            let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
-            return self.refuse(key, &request.path, &refusal);
+            return Err(refused(message));
         }
-        let Some((name, terms)) =
-            options
-                .naming
-                .of_upload(&options.uploads, &request.path, key.client(), None)
-        else {
-            let message = "uploading a file with this name is not allowed";
-            let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
-            return self.refuse(key, &request.path, &refusal);
-        };
-        let filtered = open::without_ignored_options(request, &terms);
-        let (block_size_max, window_size_max) = open::sizes_max(options, key, &terms);
-        let limits = (
-            block_size_max,
-            window_size_max.min(self.incoming.window_size_max(key)),
-        );
-        let wanted = match options.uploads.check(&filtered, &name, key.client(), limits) {
-            Ok(wanted) => wanted,
-            Err(refusal) => return self.refuse(key, &request.path, &refusal),
-        };
+        let (naming, uploads) = (&settings.naming, &settings.uploads);
+        let named = naming.of_upload(uploads, &request.path, key.client(), None);
+        let (name, terms) = named.ok_or_else(|| refused("uploading a file with this name is not allowed"))?;
+        let mut limits = open::limits(&settings, key, &terms, 0);
+        limits.window_size_max = limits.window_size_max.min(self.incoming.window_size_max(key));
+        let request = open::without_ignored_options(request, &terms);
+        let spec = uploads.check(&request, &name, key, limits)?;
         if let Some(running) = self.incoming.running.get_mut(&key)
-            && running.partial.spec.path == wanted.path
-            && running.partial.spec.oack == wanted.oack
+            && running.partial.spec.path == spec.path
+            && running.partial.spec.oack == spec.oack
             && running.upload.repeated_request(now)
         {
             // The client retransmitted its request, because our first response was lost.
-            return self.drain_upload_outputs(key);
+            self.drain_upload_outputs(key);
+            return Ok(());
         }
         // The client has restarted, so discard its previous upload.
         self.give_up(key);
         self.displace_slow_upload(now);
-        match self.refuses(&wanted) {
-            Some(refusal) => self.refuse(key, &request.path, &refusal),
-            None => self.begin_upload(key, wanted, now),
-        }
+        self.check_upload(&spec)?;
+        let partial = self.context.options.files.begin_upload(self.term, &spec);
+        let partial = partial.map_err(|reason| Refusal::new(ErrorCode::NotDefined, reason, "busy"))?;
+        self.metrics.request("upload_opened");
+        self.context.replica.expect_commit();
+        let upload = Upload::open(terms_of(&spec, uploads.bytes_max), settings.patience(), now);
+        self.enter_upload(partial, upload, false);
+        Ok(())
     }
 
     /// Evicts one upload that is too slow, if all upload slots are in use.
     fn displace_slow_upload(&mut self, now: Duration) {
-        let running = self.incoming.running.iter();
-        let mut active = running.filter(|(_, running)| !running.upload.lingers());
-        if active.clone().count() < UPLOADS_MAX {
+        if self.incoming.active().count() < UPLOADS_MAX {
             return;
         }
-        let slow = active.find(|(_, running)| {
+        let slow = self.incoming.active().find(|running| {
             running.upload.waits_for_client()
                 && running.rate.is_too_slow(now.saturating_sub(running.progressed))
         });
-        if let Some(key) = slow.map(|(key, _)| *key)
-            && let Some(running) = self.give_up(key)
-        {
-            info!(peer = %key.peer(), file = running.partial.spec.path.as_str(), end = "too_slow", "upload aborted");
-            self.context.options.metrics.tftp_uploaded(
-                &running.partial.spec,
-                running.upload.bytes(),
-                "too_slow",
-            );
+        if let Some(key) = slow.map(|running| running.partial.spec.key) {
+            self.abort_upload(key, "too_slow");
             self.send_error(key, ErrorCode::NotDefined, TOO_SLOW);
         }
     }
 
-    fn refuses(&self, wanted: &WriteRequest) -> Option<Refusal> {
-        let busy = |message| Some(Refusal::new(ErrorCode::NotDefined, message, "busy"));
-        let running = &self.incoming.running;
-        let active = running.values().filter(|running| !running.upload.lingers());
-        if active
-            .clone()
-            .any(|running| running.upload.is_heard() && running.partial.spec.path == wanted.path)
-        {
+    /// Checks a new upload against the running ones and the stored files.
+    fn check_upload(&self, spec: &UploadSpec) -> Result<(), Refusal> {
+        let busy = |message| Err(Refusal::new(ErrorCode::NotDefined, message, "busy"));
+        let (incoming, path) = (&self.incoming, &spec.path);
+        let is_rival =
+            |running: &RunningUpload| running.upload.is_heard() && running.partial.spec.path == *path;
+        if incoming.active().any(is_rival) {
             return busy("another client is uploading this file: try again later");
         }
-        if active.count() >= UPLOADS_MAX || running.len() >= LINGERING_MAX {
+        if incoming.active().count() >= UPLOADS_MAX || incoming.running.len() >= LINGERING_MAX {
             return busy("too many uploads on this server: try again later");
         }
-        if let Some(why) = self.context.options.files.owned_by_source(&wanted.path, true) {
-            return Some(Refusal::new(ErrorCode::AccessViolation, why, "write_refused"));
+        if let Some(why) = self.context.options.files.owned_by_source(path, true) {
+            return Err(refused(why));
         }
         let (replica, naming) = (&self.context.replica, &self.context.settings().naming);
-        let exists = || replica.local(|state| naming.find(state, &wanted.path).is_some());
-        (!wanted.overwrite && exists()).then(exists_already)
-    }
-
-    fn begin_upload(&mut self, key: SessionKey, wanted: WriteRequest, now: Duration) {
-        let terms = wanted.terms;
-        let spec = UploadSpec {
-            key,
-            path: wanted.path,
-            overwrite: wanted.overwrite,
-            netascii: wanted.netascii,
-            declared: wanted.declared,
-            block_size: terms.block_size,
-            window_size: terms.window_size,
-            timeout_ms: terms.timeout.map_or(0, |timeout| {
-                u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)
-            }),
-            oack: wanted.oack,
-            leader_only: wanted.leader_only,
-        };
-        match self.context.options.files.begin_upload(self.term, &spec) {
-            Ok(partial) => {
-                self.context.options.metrics.request("upload_opened");
-                self.context.replica.expect_commit();
-                let upload = Upload::open(terms, self.context.settings().patience(), now);
-                self.enter_upload(partial, upload, false);
-            }
-            Err(reason) => {
-                let refusal = Refusal::new(ErrorCode::NotDefined, reason, "busy");
-                self.refuse(key, spec.path.as_str(), &refusal);
-            }
+        if !spec.overwrite && replica.local(|state| naming.find(state, path).is_some()) {
+            return Err(exists_already());
         }
+        Ok(())
     }
 
     fn enter_upload(&mut self, partial: Arc<PartialUpload>, upload: Upload, is_resumed: bool) {
         self.incoming.last_id += 1;
         let (key, id) = (partial.spec.key, self.incoming.last_id);
         let (files, stored) = (self.context.options.files.clone(), partial.clone());
-        let job = async move {
+        self.start_job(async move {
             let put = files.put_upload(&stored, is_resumed).await;
             Done::Uploading(key, id, UploadEvent::Put(put))
-        };
-        self.jobs.push(job.boxed());
+        });
         let since = self.now();
         let running = RunningUpload {
             id,
@@ -220,14 +183,14 @@ impl Leader {
         }
         self.incoming.early = Some(BTreeMap::new());
         let files = self.context.options.files.clone();
-        let job = async move { Done::FoundUploads(files.recover_uploads().await) };
-        self.jobs.push(job.boxed());
+        self.start_job(async move { Done::FoundUploads(files.recover_uploads().await) });
     }
 
     /// Resumes the recovered uploads, then handles the buffered blocks.
     pub(super) fn resume_uploads(&mut self, partials: Vec<Arc<PartialUpload>>) {
         // Behind a Kubernetes Service the client must send first, as for downloads.
         let speaks = self.context.options.address_moves.is_none();
+        let settings = self.context.settings();
         for partial in partials {
             let (spec, extent) = (&partial.spec, partial.extent());
             // This client has already started a new upload with this leader.
@@ -235,19 +198,12 @@ impl Leader {
                 continue;
             }
             info!(peer = %spec.key.peer(), file = spec.path.as_str(), bytes = extent.bytes, "resuming an upload");
-            let terms = UploadParams {
-                block_size: spec.block_size,
-                window_size: spec.window_size,
-                timeout: (spec.timeout_ms > 0).then(|| Duration::from_millis(spec.timeout_ms.into())),
-                has_oack: !spec.oack.is_empty(),
-                bytes_max: self.context.settings().uploads.bytes_max,
-            };
-            let (limits, come) = (
-                self.context.settings().patience(),
+            let (terms, come) = (
+                terms_of(spec, settings.uploads.bytes_max),
                 (extent.bytes, extent.is_whole),
             );
-            let upload = Upload::resume(terms, limits, come, speaks, self.now());
-            self.context.options.metrics.resumed();
+            let upload = Upload::resume(terms, settings.patience(), come, speaks, self.now());
+            self.metrics.resumed();
             self.enter_upload(partial, upload, true);
         }
         for (key, (number, payload)) in self.incoming.early.take().into_iter().flatten() {
@@ -267,16 +223,11 @@ impl Leader {
             }
             return;
         }
-        let uploads = self.incoming.running.range(SessionKey::first_of(key.client())..);
-        let uploads = uploads.take_while(|(upload, _)| upload.client() == key.client());
+        let uploads = of_client(&self.incoming.running, key);
         let awaiting = uploads.filter(|(_, running)| running.upload.awaits(number));
         let awaiting: Vec<_> = awaiting.map(|(upload, _)| *upload).collect();
-        let candidates = awaiting.iter().copied();
-        if let Some(upload) = self
-            .egress
-            .routes
-            .find_remapped(key, number, candidates, self.epoch.elapsed())
-        {
+        let (candidates, now) = (awaiting.iter().copied(), self.now());
+        if let Some(upload) = self.egress.routes.find_remapped(key, number, candidates, now) {
             return self.take_block(upload, number, payload);
         }
         // The block may belong to a resumed upload whose source port NAT has changed. Wait for the client to retransmit
@@ -300,7 +251,7 @@ impl Leader {
             let waited = now.saturating_sub(std::mem::replace(&mut running.progressed, now));
             running.rate.record(waited, payload.len() as u64);
             running.partial.append(payload);
-            self.context.options.metrics.uploaded_bytes(payload.len() as u64);
+            self.metrics.uploaded_bytes(payload.len() as u64);
         }
         self.drain_upload_outputs(key);
     }
@@ -317,12 +268,8 @@ impl Leader {
 
     pub(super) fn finish_upload_job(&mut self, key: SessionKey, id: u64, progress: UploadEvent) {
         let now = self.now();
-        let Some(running) = self
-            .incoming
-            .running
-            .get_mut(&key)
-            .filter(|running| running.id == id)
-        else {
+        let running = self.incoming.running.get_mut(&key);
+        let Some(running) = running.filter(|running| running.id == id) else {
             return;
         };
         match progress {
@@ -335,9 +282,7 @@ impl Leader {
                     seconds = (now - running.since).as_secs_f64(),
                     "file uploaded"
                 );
-                self.context
-                    .options
-                    .metrics
+                self.metrics
                     .tftp_uploaded(&running.partial.spec, version.size, "complete");
                 running.upload.stored(now);
                 if running.partial.spec.netascii {
@@ -354,7 +299,7 @@ impl Leader {
                     peer = %key.peer(), file = path.as_str(), error = %error_chain(&error),
                     "upload not stored: the client must send the file again"
                 );
-                self.context.options.metrics.uploaded("not_stored");
+                self.metrics.uploaded("not_stored");
                 let refusal = not_stored(&error);
                 return self.send_error(key, refusal.code, &refusal.message);
             }
@@ -368,26 +313,16 @@ impl Leader {
         if self.incoming.deadline.is_none_or(|deadline| deadline > now) {
             return;
         }
-        let is_due = |running: &RunningUpload| running.upload.deadline() <= now;
-        let due: Vec<_> = self
-            .incoming
-            .running
-            .iter()
-            .filter(|(_, running)| is_due(running))
-            .map(|(key, _)| *key)
-            .collect();
-        for key in due {
-            if let Some(running) = self.incoming.running.get_mut(&key) {
+        let mut due = Vec::new();
+        for (key, running) in &mut self.incoming.running {
+            if running.upload.deadline() <= now {
                 running.upload.fire(now);
-                self.drain_upload_outputs(key);
+                due.push(*key);
             }
         }
-        self.incoming.deadline = self
-            .incoming
-            .running
-            .values()
-            .map(|running| running.upload.deadline())
-            .min();
+        due.into_iter().for_each(|key| self.drain_upload_outputs(key));
+        let uploads = self.incoming.running.values();
+        self.incoming.deadline = uploads.map(|running| running.upload.deadline()).min();
     }
 
     fn drain_upload_outputs(&mut self, key: SessionKey) {
@@ -396,8 +331,7 @@ impl Leader {
         {
             match output {
                 Output::SendOack => {
-                    let partial = running.partial.clone();
-                    let oack = &partial.spec.oack;
+                    let oack = &running.partial.spec.oack;
                     self.egress.send(key, oack, oack.len());
                 }
                 Output::SendAck(number) => self.egress.send(key, &packet::encode_ack(number), 4),
@@ -408,10 +342,8 @@ impl Leader {
         }
         if let Some(running) = self.incoming.running.get(&key) {
             let deadline = running.upload.deadline();
-            let earlier = self.incoming.deadline.is_none_or(|known| deadline < known);
-            if earlier {
-                self.incoming.deadline = Some(deadline);
-            }
+            let known = self.incoming.deadline.unwrap_or(Duration::MAX);
+            self.incoming.deadline = Some(deadline.min(known));
         }
     }
 
@@ -420,17 +352,15 @@ impl Leader {
         let Some(running) = self.incoming.running.get_mut(&key) else {
             return;
         };
-        let (files, partial, id) = (
-            self.context.options.files.clone(),
-            running.partial.clone(),
+        let (files, partial) = (self.context.options.files.clone(), running.partial.clone());
+        let (id, mut safe) = (
             running.id,
+            async move { files.wait_until_ackable(&partial).await }.boxed(),
         );
-        let mut safe = async move { files.wait_until_ackable(&partial).await }.boxed();
         if (&mut safe).now_or_never().is_some() {
             return running.upload.room(now);
         }
-        let job = safe.map(move |()| Done::Uploading(key, id, UploadEvent::Room));
-        self.jobs.push(job.boxed());
+        self.start_job(safe.map(move |()| Done::Uploading(key, id, UploadEvent::Room)));
     }
 
     /// Removes an upload, and discards its data on all members.
@@ -441,44 +371,49 @@ impl Leader {
         Some(running)
     }
 
-    fn discard_upload(&mut self, partial: Arc<PartialUpload>) {
+    fn discard_upload(&self, partial: Arc<PartialUpload>) {
         let files = self.context.options.files.clone();
-        let job = async move {
+        self.start_job(async move {
             files.discard_upload(&partial).await;
-            Done::Forgotten
-        };
-        self.jobs.push(job.boxed());
+            Done::Nothing
+        });
     }
 
     fn end_upload(&mut self, key: SessionKey, end: End) {
-        let Some(running) = self.give_up(key) else {
-            return;
-        };
-        let (name, error) = match end {
+        match end {
             // Already counted and logged when the file was stored.
-            End::Complete => return,
-            End::ClientError { .. } => ("client_error", None),
-            End::Idle => ("idle", None),
-            End::TooLarge => (
-                "too_large",
-                Some((ErrorCode::DiskFull, "the file is too large for this server")),
-            ),
-            End::BlockTooLong => (
-                "malformed",
-                Some((
-                    ErrorCode::IllegalOperation,
-                    "the block exceeds the negotiated block size",
-                )),
-            ),
-        };
-        info!(peer = %key.peer(), file = running.partial.spec.path.as_str(), bytes = running.upload.bytes(), end = name, "upload aborted");
-        self.context
-            .options
-            .metrics
-            .tftp_uploaded(&running.partial.spec, running.upload.bytes(), name);
-        if let Some((code, message)) = error {
-            self.send_error(key, code, message);
+            End::Complete => drop(self.give_up(key)),
+            End::ClientError { .. } => self.abort_upload(key, "client_error"),
+            End::Idle => self.abort_upload(key, "idle"),
+            End::TooLarge => {
+                self.abort_upload(key, "too_large");
+                self.send_error(key, ErrorCode::DiskFull, "the file is too large for this server");
+            }
+            End::BlockTooLong => {
+                self.abort_upload(key, "malformed");
+                let message = "the block exceeds the negotiated block size";
+                self.send_error(key, ErrorCode::IllegalOperation, message);
+            }
         }
+    }
+
+    /// Gives an upload up, and logs and counts it under the name `end`.
+    fn abort_upload(&mut self, key: SessionKey, end: &str) {
+        if let Some(running) = self.give_up(key) {
+            let (spec, bytes) = (&running.partial.spec, running.upload.bytes());
+            info!(peer = %key.peer(), file = spec.path.as_str(), bytes, end, "upload aborted");
+            self.metrics.tftp_uploaded(spec, bytes, end);
+        }
+    }
+}
+
+fn terms_of(spec: &UploadSpec, bytes_max: u64) -> UploadParams {
+    UploadParams {
+        block_size: spec.block_size,
+        window_size: spec.window_size,
+        timeout: (spec.timeout_ms > 0).then(|| Duration::from_millis(spec.timeout_ms.into())),
+        has_oack: !spec.oack.is_empty(),
+        bytes_max,
     }
 }
 

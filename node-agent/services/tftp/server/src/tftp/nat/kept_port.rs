@@ -85,12 +85,8 @@ impl<'a> KeptPort<'a> {
         let took_uploads = !self.options.controls.settings().uploads.rules.is_empty();
         let passing = async {
             if let Some(leader) = leader {
-                let conditions = relay::Conditions {
-                    pauses: &self.pauses,
-                    gets_back: &*self.moving.gets_back,
-                };
-                let port = (socket, &mut batch);
-                return relay::run(replica, leader, port, &conditions, &self.options.metrics).await;
+                let (port, conditions) = ((socket, &mut batch), (&self.pauses, self.moving));
+                return relay::run(replica, leader, port, conditions, &self.options.metrics).await;
             }
             // Without a leader, datagrams queue in the socket. Drop them after a while: their clients have stopped
             // waiting, so a late response would start a transfer that no client receives.
@@ -105,10 +101,7 @@ impl<'a> KeptPort<'a> {
             waited.await.is_ok()
         };
         tokio::select! {
-            passed = passing => match passed {
-                Ok(never) => match never {},
-                Err(broken) => broken,
-            },
+            Err(broken) = passing => broken,
             true = needs_larger_buffers => RelayError::Leader("uploads have been enabled".to_owned()),
         }
     }

@@ -30,6 +30,7 @@ use tracing::debug;
 
 use crate::files::Files;
 use crate::requests::metrics::Metrics;
+use crate::tftp::nat::MovingAddress;
 use crate::tftp::nat::pause::PauseDetector;
 use crate::tftp::socket::{Batch, Datagram, ServerSocket, is_broadcast_or_multicast, unspecified};
 
@@ -161,24 +162,18 @@ impl From<AskError> for RelayError {
     }
 }
 
-/// The checks that must pass before a datagram is relayed or a response is sent.
-pub(super) struct Conditions<'a> {
-    /// Detects pauses of this process. Datagrams queued during one are dropped, because their clients have
-    /// retransmitted or are gone.
-    pub(super) pauses: &'a PauseDetector,
-    /// Whether responses still reach clients through NAT. Once the node has deleted the conntrack entries for this
-    /// member, a response would arrive from an unknown address and port. Some clients then abort the transfer, and some
-    /// (tftp-hpa) send all further packets there.
-    pub(super) gets_back: &'a (dyn Fn() -> bool + Send + Sync),
-}
-
 /// Relays datagrams to `leader` and sends its responses to the clients, until an error occurs. Datagrams already queued
-/// in the socket are relayed too.
+/// in the socket are relayed too, unless they were queued during one of the `pauses` of this process: their clients have
+/// retransmitted or are gone.
+///
+/// Nothing is relayed or sent unless responses still reach clients through NAT. Once the node has deleted the conntrack
+/// entries for this member, a response would arrive from an unknown address and port. Some clients then abort the
+/// transfer, and some (tftp-hpa) send all further packets there.
 pub(super) async fn run(
     replica: &Replica<TftpState>,
     leader: NodeId,
     (socket, batch): (&mut ServerSocket, &mut Batch),
-    Conditions { pauses, gets_back }: &Conditions<'_>,
+    (pauses, MovingAddress { gets_back, .. }): (&PauseDetector, &MovingAddress),
     metrics: &Metrics,
 ) -> Result<Infallible, RelayError> {
     let from = replica.id();

@@ -9,7 +9,7 @@ use tracing::info;
 
 use super::ports::RemappedPorts;
 use super::relay::{ReturnChannel, encode_response};
-use crate::tftp::session::Session;
+use crate::tftp::session::{Session, of_client};
 
 /// Maximum number of relayed clients. Further ones get no response, and retry.
 const RELAYED_MAX: usize = 4096;
@@ -84,16 +84,14 @@ impl Routes {
         let Input::Ack(number) = input else {
             return self.is_here(heard).then(|| self.ports.session(heard)).flatten();
         };
-        let sessions = sessions.range(SessionKey::first_of(heard.client())..);
-        let candidates = sessions
+        let candidates = of_client(sessions, heard)
             .filter(|(_, session)| session.awaits_client() && session.transfer.can_be_at(number))
             .map(|(key, _)| *key);
         self.find_remapped(heard, number, candidates, now)
     }
 
     /// Finds the session for a packet with block `number` from a port that NAT may have remapped; the general form of
-    /// [`Routes::find_remapped_session`]. `candidates` are the sessions that could accept the packet, in key order,
-    /// starting at the client's first session.
+    /// [`Routes::find_remapped_session`]. `candidates` are the client's sessions that could accept the packet.
     pub(crate) fn find_remapped(
         &mut self,
         heard: SessionKey,
@@ -107,9 +105,7 @@ impl Routes {
         if let Some(session) = self.ports.session(heard) {
             return Some(session);
         }
-        let mut candidates = candidates
-            .take_while(|key| key.client() == heard.client())
-            .filter(|key| key.local() == heard.local());
+        let mut candidates = candidates.filter(|key| key.local() == heard.local());
         let session = candidates.next()?;
         if candidates.next().is_some() || !self.ports.is_retransmitted(heard, number, now) {
             return None;

@@ -1,4 +1,4 @@
-//! One download outside the Raft log: a socket, a [`Transfer`], and content that cannot change.
+//! One download outside the Raft log: a socket, a [`Session`], and content that cannot change.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,24 +7,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::error_chain;
-use bytes::Bytes;
 use replication::{Leadership, NodeId};
 use socket2::{Domain, Socket, Type};
-use tftp_core::packet::{self, ErrorCode, Packet, Request};
+use tftp_core::packet::{self, ErrorCode, Packet};
 use tftp_core::refusal::Refusal;
-use tftp_core::state::{ContentHash, NewSession, SessionKey, TransferMode};
-use tftp_core::transfer::{End, Input, Output, Position, ResumeState, Transfer, wire_number};
+use tftp_core::state::{ContentHash, SessionId, SessionKey, TransferMode};
+use tftp_core::transfer::{End, Input, Output, Position, ResumeState, wire_number};
 use tokio::net::UdpSocket;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::warn;
 
 use super::handover::Handover;
-use crate::content::{BlobKey, CHUNK_BYTES, ContentError};
-use crate::requests::request_log::EndedDownload;
+use crate::content::{CHUNK_BYTES, ContentError};
 use crate::tftp::Context;
-use crate::tftp::open::{self, ReadRequest};
-use crate::tftp::session::terms;
+use crate::tftp::open::ReadRequest;
+use crate::tftp::session::Session;
 
 /// How often a download checks who serves clients, while it is not this member.
 const ROLE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -47,85 +45,57 @@ impl Progress {
     }
 }
 
-enum Content {
-    /// A file in the content store. The second field keeps it there.
-    Stored(
-        BlobKey,
-        #[expect(dead_code, reason = "only dropped")] Box<dyn Send + Sync>,
-    ),
-    /// A rendered template. No other member has these bytes, so the download cannot be handed over.
-    Rendered(Bytes),
-}
+/// Keeps a file's content in the store until it is dropped.
+type Kept = Option<Box<dyn Send + Sync>>;
 
 pub(super) struct Download {
     context: Arc<Context>,
     socket: UdpSocket,
-    fixed: NewSession,
-    content: Content,
-    transfer: Transfer,
+    session: Session,
+    _kept: Kept,
     progress: Arc<Progress>,
-    /// Blocks sent by this member.
-    sent: u64,
     /// The transfer's timestamps count from this instant.
     epoch: Instant,
 }
 
 impl Download {
     /// Serves a new request to its end.
-    pub(super) async fn start(
-        context: Arc<Context>,
-        key: SessionKey,
-        request: Request,
-        wanted: ReadRequest,
-        progress: Arc<Progress>,
-    ) {
-        let bound =
-            bind(SocketAddr::new(key.local().ip(), 0)).and_then(|socket| Ok((socket.local_addr()?, socket)));
-        let (local, socket) = match bound {
+    pub(super) async fn start(context: Arc<Context>, mut wanted: ReadRequest, progress: Arc<Progress>) {
+        let (peer, bound) = (
+            wanted.key.peer(),
+            bind(SocketAddr::new(wanted.key.local().ip(), 0)),
+        );
+        let (local, socket) = match bound.and_then(|socket| Ok((socket.local_addr()?, socket))) {
             Ok(bound) => bound,
-            Err(error) => return warn!(peer = %key.peer(), %error, "cannot open a port for a download"),
+            Err(error) => return warn!(%peer, %error, "cannot open a port for a download"),
         };
-        let key = SessionKey::new(key.peer(), local);
-        let (fixed, content) = match prepare(&context, key, &request, &wanted).await {
-            Ok(prepared) => prepared,
-            Err(refusal) => {
-                let error = super::refuse(&context, key, &request.path, &refusal);
-                return drop(socket.send_to(&error, canonical(key.peer())).await);
+        wanted.key = SessionKey::new(peer, local);
+        match prepare(&context, &mut wanted).await {
+            Ok((session, kept)) => {
+                session.report_start(&context.options.metrics, &wanted.request.path);
+                Self::new(context, socket, session, kept, progress).run().await;
             }
-        };
-        context.options.metrics.request("opened");
-        context
-            .options
-            .metrics
-            .request_log()
-            .download_started(history_id(key), &request.path, &fixed);
-        let download = Self {
-            transfer: Transfer::open(terms(&fixed), context.settings().patience(), Duration::ZERO),
-            context,
-            socket,
-            fixed,
-            content,
-            progress,
-            sent: 0,
-            epoch: Instant::now(),
-        };
-        download.run().await;
+            Err(refusal) => {
+                let error = context.refuse(wanted.key, &wanted.request.path, &refusal);
+                socket.send_to(&error, canonical(peer)).await.ok();
+            }
+        }
     }
 
     /// Serves the rest of a download that another member has begun.
     pub(super) async fn resume(context: Arc<Context>, Handover { fixed, acked }: Handover) {
         let opened = async {
             let socket = bind(fixed.key.local()).map_err(|error| error.to_string())?;
-            let (content, _) = stored(&context, &fixed).await?;
-            Ok::<_, String>((socket, content))
+            let (kept, _) = keep(&context, (fixed.content, fixed.size), fixed.mode).await?;
+            Ok::<_, String>((socket, kept))
         };
-        let (socket, content) = match opened.await {
+        let (socket, kept) = match opened.await {
             Ok(opened) => opened,
             Err(error) => {
                 return warn!(peer = %fixed.key.peer(), error, "cannot continue a download; its client must start again");
             }
         };
-        let position = acked.map_or(Position::Unheard, Position::Acked);
+        let (position, now) = (acked.map_or(Position::Unheard, Position::Acked), Duration::ZERO);
         let known = ResumeState {
             position,
             checkpoint: position,
@@ -134,22 +104,29 @@ impl Download {
             silent_for: Duration::ZERO,
         };
         context.options.metrics.resumed();
-        let download = Self {
-            transfer: Transfer::resume(
-                terms(&fixed),
-                context.settings().patience(),
-                known,
-                Duration::ZERO,
-            ),
+        let limits = context.settings().patience();
+        let mut session = Session::resume((history_id(fixed.key), fixed), known, now, limits, now);
+        session.wake(now);
+        Self::new(context, socket, session, kept, Arc::default())
+            .run()
+            .await;
+    }
+
+    fn new(
+        context: Arc<Context>,
+        socket: UdpSocket,
+        session: Session,
+        kept: Kept,
+        progress: Arc<Progress>,
+    ) -> Self {
+        Self {
             context,
             socket,
-            fixed,
-            content,
-            progress: Arc::default(),
-            sent: 0,
+            session,
+            _kept: kept,
+            progress,
             epoch: Instant::now(),
-        };
-        download.run().await;
+        }
     }
 
     async fn run(mut self) {
@@ -163,29 +140,15 @@ impl Download {
                 Err(error) => return self.abort(&error_chain(&error)).await,
             }
             if let Some(input) = self.next_input().await {
-                self.transfer.handle(input, self.epoch.elapsed());
+                self.handle(input);
             }
         };
-        self.context.options.metrics.ended(end);
-        self.context
-            .options
-            .metrics
-            .request_log()
-            .download_ended(&EndedDownload {
-                id: history_id(self.fixed.key),
-                fixed: &self.fixed,
-                acked: self.acked(),
-                blocks_sent: self.sent,
-                time: self.epoch.elapsed(),
-                end,
-            });
+        let metrics = &self.context.options.metrics;
+        self.session.report_end(metrics, end, self.epoch.elapsed());
     }
 
-    fn acked(&self) -> Option<u64> {
-        match self.transfer.position() {
-            Position::Unheard => None,
-            Position::Acked(block) => Some(block),
-        }
+    fn handle(&mut self, input: Input) {
+        self.session.transfer.handle(input, self.epoch.elapsed());
     }
 
     /// Waits until this member may send. Returns false if the download has moved to the leader, or has been given up.
@@ -211,13 +174,14 @@ impl Download {
 
     /// Returns whether this member is rid of the download.
     async fn hand_over(&self, leader: NodeId) -> bool {
-        if matches!(self.content, Content::Rendered(_)) {
+        // No other member has the bytes of a rendered template.
+        if self.session.inline.is_some() {
             self.abort("the download cannot move to the leader").await;
             return true;
         }
         let handover = Handover {
-            fixed: self.fixed.clone(),
-            acked: self.acked(),
+            fixed: self.session.fixed.clone(),
+            acked: self.session.acked(),
         };
         let replica = &self.context.replica;
         let sent = timeout(replica.stretch(HANDOVER_TIMEOUT), handover.send(replica, leader)).await;
@@ -226,11 +190,9 @@ impl Download {
 
     /// Tells the client to start again.
     async fn abort(&self, reason: &str) {
-        warn!(peer = %self.fixed.key.peer(), file = self.fixed.path.as_str(), reason, "a download is aborted");
-        let error = packet::encode_error(
-            ErrorCode::NotDefined,
-            "the download was interrupted: start it again",
-        );
+        warn!(peer = %self.session.fixed.key.peer(), file = self.session.fixed.path.as_str(), reason, "a download is aborted");
+        let message = "the download was interrupted: start it again";
+        let error = packet::encode_error(ErrorCode::NotDefined, message);
         self.send(&error).await;
     }
 
@@ -240,10 +202,10 @@ impl Download {
             biased;
             received = self.socket.recv_from(&mut buffer) => received.ok()?,
             () = self.progress.repeated.notified() => return Some(Input::RepeatedRequest),
-            () = sleep_until(self.epoch + self.transfer.deadline()) => return Some(Input::Deadline),
+            () = sleep_until(self.epoch + self.session.transfer.deadline()) => return Some(Input::Deadline),
             () = self.yielded() => return None,
         };
-        let peer = canonical(self.fixed.key.peer());
+        let peer = canonical(self.session.fixed.key.peer());
         match Packet::decode(&buffer[..length]).ok()? {
             _ if (from.ip(), from.port()) != (peer.ip(), peer.port()) => None,
             Packet::Ack(block) => {
@@ -269,24 +231,20 @@ impl Download {
 
     /// Executes the transfer's outputs. Returns how it ended, if it has.
     async fn drain_outputs(&mut self) -> Result<Option<End>, ContentError> {
-        while let Some(output) = self.transfer.poll_output() {
+        while let Some(output) = self.session.transfer.poll_output() {
             match output {
-                Output::SendOack => self.send(&self.fixed.oack).await,
+                Output::SendOack => self.send(&self.session.fixed.oack).await,
                 Output::SendData { first, count } => {
                     for block in first..first + u64::from(count) {
                         let data = self.data(block).await?;
                         self.send(&data).await;
-                        self.sent += 1;
-                        self.context
-                            .options
-                            .metrics
-                            .sent(1, (data.len() - packet::DATA_HEADER_BYTES) as u64);
+                        self.session.sent += 1;
+                        let bytes = data.len() - packet::DATA_HEADER_BYTES;
+                        self.context.options.metrics.sent(1, bytes as u64);
                     }
                 }
                 // A handover carries the exact position, so checkpoints need no commit.
-                Output::Checkpoint(block) => self
-                    .transfer
-                    .handle(Input::CheckpointCommitted(block), self.epoch.elapsed()),
+                Output::Checkpoint(block) => self.handle(Input::CheckpointCommitted(block)),
                 Output::Closed(end) => return Ok(Some(end)),
             }
         }
@@ -295,26 +253,21 @@ impl Download {
 
     /// Builds the DATA packet of `block`.
     async fn data(&self, block: u64) -> Result<Vec<u8>, ContentError> {
-        let mut offset = (block - 1) * u64::from(self.fixed.block_size);
-        let end = self.fixed.size.min(offset + u64::from(self.fixed.block_size));
+        let (mut offset, length) = self.session.extent(block);
+        let (end, store) = (offset + length as u64, &self.context.options.store);
         let mut data = packet::data_header(wire_number(block)).to_vec();
         while offset < end {
-            let (bytes, from) = match &self.content {
-                Content::Stored(blob, _) => {
-                    let chunk = self
-                        .context
-                        .options
-                        .store
-                        .load(blob, offset / CHUNK_BYTES)
-                        .await?;
+            let (bytes, from) = match &self.session.inline {
+                Some(bytes) => (bytes.clone(), offset),
+                None => {
+                    let chunk = store.load(&self.session.blob, offset / CHUNK_BYTES).await?;
                     (chunk, offset % CHUNK_BYTES)
                 }
-                Content::Rendered(bytes) => (bytes.clone(), offset),
             };
             let index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
             let part = &bytes[index(from)..index(from + end - offset)];
             if part.is_empty() {
-                return Err(ContentError::Missing(self.fixed.content));
+                return Err(ContentError::Missing(self.session.fixed.content));
             }
             data.extend_from_slice(part);
             offset += part.len() as u64;
@@ -324,58 +277,45 @@ impl Download {
 
     async fn send(&self, packet: &[u8]) {
         // Sending fails while the virtual IP has not arrived on this machine yet. The transfer retransmits.
-        self.socket
-            .send_to(packet, canonical(self.fixed.key.peer()))
-            .await
-            .ok();
+        let peer = canonical(self.session.fixed.key.peer());
+        self.socket.send_to(packet, peer).await.ok();
     }
 }
 
 /// Opens or renders the requested file, and negotiates the options.
-async fn prepare(
-    context: &Context,
-    key: SessionKey,
-    request: &Request,
-    wanted: &ReadRequest,
-) -> Result<(NewSession, Content), Refusal> {
-    let (wanted, rendered) = open::render(context, key, request, wanted).await?;
-    let ReadRequest { path, mode, .. } = &wanted;
-    let session = |content, size| open::new_session(context, key, request, &wanted, (content, size));
-    let Some(mut bytes) = rendered else {
-        let file = context.replica.local(|state| state.lookup(path));
-        let file = file.ok_or_else(|| open::missing(context, path))?;
-        let opened = stored(context, &session(file.content, file.size)).await;
-        let (content, size) = opened.map_err(|error| open::unreadable(path, &error))?;
-        return Ok((session(file.content, size), content));
-    };
-    if *mode == TransferMode::Netascii {
-        let mut text = Vec::new();
-        tftp_core::netascii::encode(&bytes, &mut text);
-        bytes = text.into();
+async fn prepare(context: &Context, wanted: &mut ReadRequest) -> Result<(Session, Kept), Refusal> {
+    let (id, limits) = (history_id(wanted.key), context.settings().patience());
+    if let Some(bytes) = wanted.render(context).await? {
+        let (fixed, bytes) = wanted.inline_session(context, bytes);
+        let mut session = Session::open(id, fixed, limits, Duration::ZERO);
+        session.inline = Some(bytes);
+        return Ok((session, None));
     }
-    Ok((
-        session(ContentHash::of(&bytes), bytes.len() as u64),
-        Content::Rendered(bytes),
-    ))
+    let (content, size) = wanted.stored(context)?;
+    let kept = keep(context, (content, size), wanted.mode).await;
+    let (kept, size) = kept.map_err(|error| wanted.unreadable(error))?;
+    let fixed = wanted.session(context, content, size);
+    Ok((Session::open(id, fixed, limits, Duration::ZERO), kept))
 }
 
-/// Opens a session's content in the store. Also returns its length on the wire, in bytes.
-async fn stored(context: &Context, fixed: &NewSession) -> Result<(Content, u64), String> {
-    let kept = context.options.files.keep(fixed.content).await;
-    let kept = Box::new(kept.map_err(|error| error_chain(&error))?);
-    if fixed.mode == TransferMode::Octet {
-        return Ok((Content::Stored(BlobKey::Raw(fixed.content), kept), fixed.size));
+/// Opens content of `size` bytes in the store. Also returns its length on the wire, in bytes.
+async fn keep(
+    context: &Context,
+    (content, mut size): (ContentHash, u64),
+    mode: TransferMode,
+) -> Result<(Kept, u64), String> {
+    let kept = context.options.files.keep(content).await;
+    let kept: Kept = Some(Box::new(kept.map_err(|error| error_chain(&error))?));
+    if mode == TransferMode::Netascii {
+        let converted = context.options.store.netascii(content).await;
+        size = converted.map_err(|error| error_chain(&error))?;
     }
-    let size = context.options.store.netascii(fixed.content).await;
-    Ok((
-        Content::Stored(BlobKey::Netascii(fixed.content), kept),
-        size.map_err(|error| error_chain(&error))?,
-    ))
+    Ok((kept, size))
 }
 
 /// Identifies a download in the history, also after a handover. The top bit keeps it apart from the IDs of sessions.
-fn history_id(key: SessionKey) -> u64 {
-    1 << 63 | u64::from(key.peer().port()) << 16 | u64::from(key.local().port())
+fn history_id(key: SessionKey) -> SessionId {
+    SessionId(1 << 63 | u64::from(key.peer().port()) << 16 | u64::from(key.local().port()))
 }
 
 /// Converts an IPv4-mapped IPv6 address, as a dual-stack socket reports it, to IPv4.
