@@ -432,6 +432,26 @@ fn named_interface_gets_an_address_of_another_network() -> anyhow::Result<()> {
 }
 
 #[test]
+fn own_address_that_came_after_the_virtual_ip_outlasts_it() -> anyhow::Result<()> {
+    isolated(|| {
+        for interface in ["all", "eth0"] {
+            run(&format!(
+                "ip netns exec first sysctl -w net.ipv4.conf.{interface}.promote_secondaries=0"
+            ))?;
+        }
+        run("ip -n first -4 address flush dev eth0")?;
+        let mut first = Member::start("first", &format!("{IPV4} on eth0"))?;
+        first.order("lead")?;
+        answers(IPV4)?;
+        run("ip -n first address add 10.0.0.11/24 dev eth0")?;
+        first.stop()?;
+        gone("first", IPV4)?;
+        ensure!(on("first", "10.0.0.11/24")?.is_some());
+        Ok(())
+    })
+}
+
+#[test]
 fn address_expires_when_its_process_stalls() -> anyhow::Result<()> {
     isolated(|| {
         let mut first = Member::start("first", &format!("{IPV4} {IPV6}"))?;

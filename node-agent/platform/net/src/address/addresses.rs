@@ -42,9 +42,7 @@ impl Addresses {
     /// Validates the virtual IPs. Without `interface`, each goes to the interface that has another address in the same
     /// subnet.
     ///
-    /// With `interface`, that interface gets all of them. If it has no other IPv4 address in the subnet, Linux treats
-    /// addresses added later as secondary. It removes them together with the virtual IP, unless the interface's
-    /// `promote_secondaries` is set (ip-sysctl).
+    /// With `interface`, that interface gets all of them.
     ///
     /// # Errors
     /// When there are too many addresses, or one cannot be assigned to a host.

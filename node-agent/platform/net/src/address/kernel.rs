@@ -136,6 +136,11 @@ impl Kernel {
         interface: &Interface,
         plan: &Plan<'_>,
     ) -> Result<(), Obstacle> {
+        if network.addr().is_ipv4() && plan.is_alone && plan.own.is_none() {
+            // The first address of a subnet is its primary one. By default, Linux removes all later ones together with it.
+            let raised = self.raise(interface, &[(interfaces::PROMOTE_SECONDARIES, 1)]);
+            raised.map_err(|error| unchanged(network, interface, error))?;
+        }
         let mut flags = 0;
         if plan.own.is_some() {
             // Add no route for the macvlan interface: the route to the subnet belongs to its parent interface.
@@ -215,15 +220,9 @@ impl Kernel {
     ) -> Result<(), Obstacle> {
         let changed = encode(network, interface.index, more)
             .and_then(|body| self.ask(kind, NLM_F_ACK | flags, body, |_| Ok(())));
-        match changed {
-            Ok(_) => Ok(()),
-            Err(error) if is(&error, &[Errno::PERM]) => Err(Obstacle::MayNotChange(error)),
-            Err(source) => Err(Obstacle::Change {
-                address: network,
-                interface: interface.name.clone(),
-                source,
-            }),
-        }
+        changed
+            .map(drop)
+            .map_err(|error| unchanged(network, interface, error))
     }
 
     /// Sends a request and passes each part of the response to `take`. Returns false if a dump was interrupted by a
@@ -319,6 +318,17 @@ fn ip(value: &[u8]) -> Option<IpAddr> {
     let ipv4 = <[u8; 4]>::try_from(value).map(IpAddr::from);
     ipv4.or_else(|_| <[u8; 16]>::try_from(value).map(IpAddr::from))
         .ok()
+}
+
+fn unchanged(address: IpNet, interface: &Interface, source: io::Error) -> Obstacle {
+    if is(&source, &[Errno::PERM]) {
+        return Obstacle::MayNotChange(source);
+    }
+    Obstacle::Change {
+        address,
+        interface: interface.name.clone(),
+        source,
+    }
 }
 
 fn is(error: &io::Error, errors: &[Errno]) -> bool {

@@ -23,6 +23,7 @@ const IFLA_INET_CONF: u16 = 1;
 const RP_FILTER: (&str, u16) = ("rp_filter", 8);
 const ARP_ANNOUNCE: (&str, u16) = ("arp_announce", 18);
 const ARP_IGNORE: (&str, u16) = ("arp_ignore", 19);
+pub(super) const PROMOTE_SECONDARIES: (&str, u16) = ("promote_secondaries", 20);
 
 /// An MTU below 1280 disables IPv6 (RFC 8200 §5), which keeps the macvlan interface from autoconfiguring addresses.
 /// Outgoing packets use the parent interface and its normal MTU.
@@ -128,7 +129,7 @@ impl Kernel {
     }
 
     /// Raises each of the interface's settings to at least the given value.
-    fn raise(&mut self, interface: &Interface, least: &[((&str, u16), u32)]) -> io::Result<()> {
+    pub(super) fn raise(&mut self, interface: &Interface, least: &[((&str, u16), u32)]) -> io::Result<()> {
         let lower = least.iter().filter(|((name, _), least)| {
             let file = format!("/proc/sys/net/ipv4/conf/{}/{name}", interface.name);
             let present = fs::read_to_string(file).ok();
