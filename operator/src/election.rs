@@ -212,15 +212,15 @@ fn is_free(record: &LeaseSpec, unchanged: Duration) -> bool {
     is_released || unchanged >= Duration::from_secs(seconds)
 }
 
-/// Duration of the Lease. It is the default of client-go's leader election, which other controllers use.
-const LEASE_SECONDS: i32 = 15;
+/// Duration of the Lease.
+const LEASE_SECONDS: i32 = 30;
 
 /// The holder stops if it cannot renew the Lease for this long. That is well before the Lease expires and another
-/// replica may take over.
-const RENEW_DEADLINE: Duration = Duration::from_secs(10);
+/// replica may take over. It spans two slow renewals, because each counts from its beginning.
+const RENEW_DEADLINE: Duration = Duration::from_secs(25);
 
-/// Timeout for one attempt to read and write the Lease.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout for one attempt to read and write the Lease. A dead webhook delays each write by 10 s by default.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Pause between two attempts to take or renew the Lease.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);

@@ -40,7 +40,7 @@ pub(crate) enum ApiError {
     /// The API server or an admission policy refused.
     #[error("the API server refused: {0}")]
     Refused(String),
-    /// No usable response: a timeout, a broken connection, a server error, or throttling.
+    /// No usable response: a timeout, a broken connection, or a server error.
     #[error("no response from the API server: {0}")]
     Unreachable(String),
 }
@@ -161,20 +161,22 @@ impl ApiServer {
         answer
     }
 
+    /// Repeats the request for as long as the API server throttles it.
     async fn request(&self, method: Method, path: &str, body: Bytes) -> Result<Response<Incoming>, ApiError> {
-        let request = Request::builder()
-            .method(method)
-            .uri(format!("{}{path}", self.slices))
-            .header(header::AUTHORIZATION, format!("Bearer {}", self.token()?))
-            .header(header::CONTENT_TYPE, "application/json")
-            .header(header::ACCEPT, "application/json")
-            .body(Full::new(body))
-            .map_err(|error| ApiError::Refused(format!("the request cannot be built: {error}")))?;
-        let client = self.client.read().clone();
-        let response = client
-            .request(request)
-            .await
-            .map_err(|error| ApiError::Unreachable(format!("{:#}", anyhow::Error::new(error))))?;
+        let response = loop {
+            let response = self.send(method.clone(), path, body.clone()).await?;
+            if response.status() != StatusCode::TOO_MANY_REQUESTS {
+                break response;
+            }
+            let seconds = response
+                .headers()
+                .get(header::RETRY_AFTER)
+                .and_then(|seconds| seconds.to_str().ok()?.parse().ok());
+            tokio::time::sleep(Duration::from_secs(
+                seconds.unwrap_or(1).clamp(1, THROTTLED_SECONDS_MAX),
+            ))
+            .await;
+        };
         let status = response.status();
         if status.is_success() {
             return Ok(response);
@@ -186,10 +188,23 @@ impl ApiServer {
         Err(match status {
             StatusCode::NOT_FOUND => ApiError::NotFound,
             StatusCode::CONFLICT => ApiError::Conflict,
-            StatusCode::TOO_MANY_REQUESTS => ApiError::Unreachable(format!("{status}: {reason}")),
             status if status.is_server_error() => ApiError::Unreachable(format!("{status}: {reason}")),
             status => ApiError::Refused(format!("{status}: {reason}")),
         })
+    }
+
+    async fn send(&self, method: Method, path: &str, body: Bytes) -> Result<Response<Incoming>, ApiError> {
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{}{path}", self.slices))
+            .header(header::AUTHORIZATION, format!("Bearer {}", self.token()?))
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::ACCEPT, "application/json")
+            .body(Full::new(body))
+            .map_err(|error| ApiError::Refused(format!("the request cannot be built: {error}")))?;
+        let client = self.client.read().clone();
+        let response = client.request(request).await;
+        response.map_err(|error| ApiError::Unreachable(format!("{:#}", anyhow::Error::new(error))))
     }
 
     /// The token of the service account. It is read for each request, because the kubelet replaces the file
@@ -307,8 +322,11 @@ fn change(line: &[u8]) -> Result<Option<Change>, ApiError> {
 const TOKEN_FILE: &str = "token";
 const CA_FILE: &str = "ca.crt";
 
-/// Timeout of a request. It is short because the connection may be dead, and reconnecting is quick.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of a request. The API server itself gives a write and its webhooks 34 s, and drops one whose client has gone.
+/// Pings find a dead connection sooner.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
+/// The longest `Retry-After` that is obeyed.
+const THROTTLED_SECONDS_MAX: u64 = 10;
 
 /// Duration of a watch on a connection without keep-alive pings.
 const UNPROBED_MAX: Duration = Duration::from_secs(25);
