@@ -129,7 +129,11 @@ pub(super) type KeyId = Option<Fingerprint>;
 impl Archive {
     /// Reads the keys and checks the configuration. Creates no directory.
     pub async fn open(config: &ArchiveConfig) -> anyhow::Result<Self> {
-        let storage = Arc::new(Storage::open(config)?);
+        Self::open_in(Arc::new(Storage::open(config)?), config).await
+    }
+
+    /// Like [`Self::open`], with a client that is open already, and may hold temporary credentials.
+    pub(super) async fn open_in(storage: Arc<Storage>, config: &ArchiveConfig) -> anyhow::Result<Self> {
         Ok(Self {
             keyring: Keyring::open(&storage, config.key_file.as_deref(), &config.group_keys).await?,
             storage,

@@ -57,6 +57,8 @@ enum RoleAuth {
 struct CachedCredentials {
     credentials: Credentials,
     renew_at: Instant,
+    /// Until then, they stand in if a renewal fails.
+    valid_until: Instant,
 }
 
 impl CredentialProvider {
@@ -165,7 +167,15 @@ impl RoleCredentials {
         if let Some(issued) = issued.as_ref().filter(|issued| Instant::now() < issued.renew_at) {
             return Ok(issued.credentials.clone());
         }
-        let (credentials, expires) = self.fetch().await.map_err(|failure| {
+        let fetched = self.fetch().await;
+        if let Some(issued) = issued
+            .as_mut()
+            .filter(|issued| fetched.is_err() && Instant::now() < issued.valid_until)
+        {
+            issued.renew_at = issued.valid_until.min(Instant::now() + RENEW_RETRY);
+            return Ok(issued.credentials.clone());
+        }
+        let (credentials, expires) = fetched.map_err(|failure| {
             let is_transient = matches!(failure, Failure::Transient(_));
             // Keep only the text: callers must not mistake this service's HTTP status for the bucket's.
             Failure::new(
@@ -177,6 +187,7 @@ impl RoleCredentials {
         *issued = Some(CachedCredentials {
             credentials: credentials.clone(),
             renew_at: Instant::now() + (lifetime / 2).min(RENEW_AFTER_MAX),
+            valid_until: Instant::now() + lifetime.saturating_sub(RENEW_RETRY),
         });
         Ok(credentials)
     }
@@ -286,6 +297,8 @@ const TOKEN: &str = "AWS_SESSION_TOKEN";
 
 /// Temporary credentials are renewed after half their lifetime, or after this time.
 const RENEW_AFTER_MAX: Duration = Duration::from_secs(1800);
+/// The pause after a failed renewal, and the margin before the credentials expire.
+const RENEW_RETRY: Duration = Duration::from_secs(60);
 
 /// Size limit of the credential service's response. Credentials with a session token take a few kilobytes.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;

@@ -316,6 +316,27 @@ async fn container_credentials_are_fetched_with_the_pods_token() {
 }
 
 #[tokio::test]
+async fn credentials_outlast_a_failed_renewal_while_they_are_valid() {
+    let issued =
+        r#"{"AccessKeyId":"pod","SecretAccessKey":"s","Token":"t","Expiration":"3000-01-01T00:00:00Z"}"#;
+    let service = Scripted::start([response("200", issued), response("403", "")]).await;
+    let (server, url) = (Scripted::start(vec![response("204", ""); 3]).await, service.url());
+    let bucket = open(
+        &at(&server.url()),
+        &[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &url)],
+    )
+    .unwrap();
+    for later in [3600, 0, 0] {
+        bucket.remove("a").await.unwrap();
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(later)).await;
+        tokio::time::resume();
+    }
+    assert_eq!(signers(&server), ["pod"; 3]);
+    assert_eq!(service.requests().len(), 2);
+}
+
+#[tokio::test]
 async fn removal_of_a_missing_object_succeeds_unless_the_bucket_is_missing() {
     let (_server, bucket) = scripted([error("404", "NoSuchKey"), error("404", "NoSuchBucket")]).await;
     bucket.remove("a").await.unwrap();

@@ -76,7 +76,14 @@ impl Archive {
             Some(number) => self.read_json(&succession_path(*number)).await?,
             None => None,
         };
-        let with_log = files.iter().flat_map(|file| file.parse());
+        // A bucket's expiry rule may have removed a marker, which is written only once.
+        let heads = self.storage.list(HEADS).await?;
+        let of_heads = heads.iter().filter_map(|head| Some(head.rsplit_once('-')?.0));
+        let with_log = files
+            .iter()
+            .map(String::as_str)
+            .chain(of_heads)
+            .flat_map(str::parse);
         Ok((with_log.collect(), succession.unwrap_or_default()))
     }
 

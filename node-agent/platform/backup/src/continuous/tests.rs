@@ -315,6 +315,21 @@ async fn moment_of_two_timelines_is_not_guessed() {
 }
 
 #[tokio::test]
+async fn timeline_whose_marker_has_expired_is_restored_to_its_end() {
+    let site = Site::of("a b c");
+    site.base(0, 0).await;
+    site.segment(1..=3).await;
+    site.archive.put_head(site.group, 3).await.unwrap();
+    site.archive
+        .storage
+        .remove(&super::heads::path(site.group))
+        .await
+        .unwrap();
+    assert_eq!(site.archive.timelines().await.unwrap().0, [site.group].into());
+    assert_eq!(site.at(Latest).await, "abc@3");
+}
+
+#[tokio::test]
 async fn test_restore_fails_if_the_replay_differs_from_the_next_backup() {
     let mut site = Site::of("a b");
     site.base(0, 0).await;

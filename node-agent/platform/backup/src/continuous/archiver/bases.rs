@@ -40,7 +40,16 @@ impl Session {
     }
 
     async fn check(&self) -> anyhow::Result<()> {
-        let archive = Rc::new(Archive::open(&self.of.options.archive).await?);
+        // The key file is read each time. The client is replaced only after a problem, which new CA files may solve.
+        let former = self
+            .archive
+            .borrow()
+            .clone()
+            .filter(|_| self.status().problem.is_none());
+        let archive = Rc::new(match former {
+            Some(former) => Archive::open_in(former.storage.clone(), &self.of.options.archive).await?,
+            None => Archive::open(&self.of.options.archive).await?,
+        });
         self.archive.replace(Some(archive.clone()));
         self.expect_directory()?;
         let mut history = self.read_bases(&archive).await?;
