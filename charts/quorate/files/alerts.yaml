@@ -105,7 +105,10 @@ groups:
           summary: "{{ $labels.namespace }}/{{ $labels.group }} has no leader: client requests fail"
           description: No member is a leader with a quorum. Check which members are ready and can reach each other.
       - alert: QuorateTwoLeaders
-        expr: sum by (namespace, group) (label_replace(quorate_serving, "group", "$1", "member", "(.+)-[0-9]+")) > 1
+        # A pod may be scraped twice, and one Prometheus may hold several clusters with equal names.
+        expr: >-
+          sum by (cluster, namespace, group) (max by (cluster, namespace, group, member) (
+          label_replace(quorate_serving, "group", "$1", "member", "(.+)-[0-9]+"))) > 1
         for: 2m
         labels: {severity: critical}
         annotations:

@@ -239,6 +239,11 @@ fn group_cases() -> Vec<Case> {
             &["QuorateTwoLeaders"],
         ),
         changed(
+            "the leader is scraped twice",
+            &[(of("quorate_serving", 0, ", job=\"second\""), "1x200")],
+            &[],
+        ),
+        changed(
             "an election every two minutes",
             &[(of("quorate_term", 1, ""), "0+0.25x200")],
             &["QuorateLeaderFlapping"],
