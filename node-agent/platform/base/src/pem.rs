@@ -72,6 +72,9 @@ pub fn certificate_refused(error: &rustls::Error) -> String {
              `openssl req -x509 -addext subjectAltName=DNS:NAME`"
                 .to_owned()
         }
+        rustls::Error::General(text) if text.starts_with("failed to parse") => {
+            "the key is of an unsupported kind, such as P-521: use RSA with 2,048 to 4,096 bits, P-256, P-384 or Ed25519".to_owned()
+        }
         _ => format!("the certificate cannot be used: {error}"),
     }
 }
