@@ -67,7 +67,9 @@ fn members_start_without_dns_and_report_readiness() -> anyhow::Result<()> {
         run.env("NOTIFY_SOCKET", socket);
         let _third = Process::start("the third member", run, machines.scratch().join("output"))?;
         systemd.set_read_timeout(Some(DEADLINE))?;
-        systemd.recv(&mut message)?;
+        while !message.starts_with(b"READY=1") {
+            systemd.recv(&mut message)?;
+        }
         ensure!(message.starts_with(b"READY=1\nSTATUS=started, and caught up"));
         machines.put(2, "menu", b"menu")?;
         await_status(machines, 0, "the group survives 1 failure")?;

@@ -13,6 +13,7 @@ mod reload;
 mod restart;
 mod restore;
 mod stale_connections;
+mod starting;
 mod systemd;
 
 use std::io::Read;
@@ -127,7 +128,10 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     addresses::leave_root(&config)?;
     crate::telemetry::start_logging(config.log_format, &config.log_level)?;
     match Member::start(args, &config, machine).await {
-        Ok(member) => Ok(member.live(&config).await),
+        Ok(member) => tokio::select! {
+            code = member.live(&config) => Ok(code),
+            never = systemd::feed_watchdog() => match never {},
+        },
         Err(error) if error.is::<Replaced>() => Ok(restart(&config, &error.root_cause().to_string())),
         Err(error) => {
             // Log the error, since administrators look for it in the pod's log. Returning it to `main` would print it
@@ -174,12 +178,12 @@ impl Member {
         // Signals are caught before anything else, so that none is lost during the start.
         let (mut stop, hangups) = (StopRequests::new(config.exit_with_stdin)?, reload::catch()?);
         let has_addresses = addresses::check(config)?;
-        await_space(config, &mut stop).await?;
-        let data_dir = take_data_dir(config, &mut stop).await?;
+        let starting = starting::Starting::begin(config.admin.listen)?;
+        let data_dir = await_data_dir(config, &starting, &mut stop).await?;
         restore::explain(config);
         let (sockets, staged) = (ListenFd::from_env(), Staged::find(&config.data_dir)?);
         let setup = args.setup(config, machine.as_ref(), (&sockets, staged.as_ref()))?;
-        let listener = crate::admin::server::bind(config.admin.listen).await?;
+        let listener = starting.listener()?;
         let kind = config.service.kind();
         let metrics = Arc::new(Metrics::new(kind, &config.name, agent().commit)?);
         let (stop_service, stop_admin, route) = (Shutdown::new(), Shutdown::new(), Route::new(config));
@@ -388,6 +392,19 @@ fn admin_of(
         tokens: Box::new(move || keys.tokens()),
         phase,
     }
+}
+
+async fn await_data_dir(
+    config: &MemberConfig,
+    starting: &starting::Starting,
+    stop: &mut StopRequests,
+) -> anyhow::Result<DataDir> {
+    starting.enter("waiting for disk space");
+    await_space(config, stop).await?;
+    starting.enter("waiting for the data directory's lock");
+    let data_dir = take_data_dir(config, stop).await?;
+    starting.enter("loading the data");
+    Ok(data_dir)
 }
 
 /// Waits until a member without data has room for its first files. Exiting instead would be a crash loop.

@@ -28,6 +28,7 @@ use tracing_subscriber::{fmt, registry};
 pub use certificates::Certificates;
 pub use disk::watch_disk;
 use process::ProcessMetrics;
+pub(crate) use process::bytes_read;
 pub use process::resident_bytes;
 
 /// Starts logging to standard error, and installs a hook that logs panics.

@@ -96,7 +96,7 @@ mod tests {
 
     #[tokio::test]
     async fn other_members_are_queried_and_unreachable_ones_are_named() {
-        let listener = server::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let listener = server::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let mut other = Setup::new(false, &address, &address);
         other.status.node_id = Some(2);

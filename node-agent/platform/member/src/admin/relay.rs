@@ -83,7 +83,7 @@ mod tests {
 
     #[tokio::test]
     async fn relay_needs_the_token_except_for_a_status_and_reaches_only_members() {
-        let listener = server::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let listener = server::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let leader = listener.local_addr().unwrap().to_string();
         let routes = |leads| router(Setup::new(leads, "127.0.0.1:1", &leader).admin().0);
         let _server = JoinSet::from_iter([server::serve(listener, routes(true), OneToken, Shutdown::new())]);
@@ -110,8 +110,8 @@ mod tests {
 
     #[tokio::test]
     async fn client_without_a_token_leaves_the_relay_when_the_leader_responds_again() {
-        let bind = async || server::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
-        let (entry, leader) = (bind().await, bind().await);
+        let bind = || server::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let (entry, leader) = (bind(), bind());
         let [own, other] = [&entry, &leader].map(|listener| listener.local_addr().unwrap().to_string());
         let [follows, leads] = [false, true].map(|leads| router(Setup::new(leads, &own, &other).admin().0));
         let mut servers = JoinSet::from_iter([server::serve(entry, follows, OneToken, Shutdown::new())]);

@@ -27,8 +27,11 @@ use crate::admin::tls;
 pub use crate::admin::tls::Credentials;
 
 /// Binds the admin port.
-pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
-    let opened = TcpListener::bind(address).await;
+pub fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
+    let opened = std::net::TcpListener::bind(address).and_then(|listener| {
+        listener.set_nonblocking(true)?;
+        TcpListener::from_std(listener)
+    });
     opened.map_err(|error| anyhow!("admin.listen {address}: {}", port_refused("TCP", address, &error)))
 }
 
@@ -162,7 +165,7 @@ mod tests {
 
     #[tokio::test]
     async fn garbage_does_not_end_the_server_and_shutdown_does() {
-        let listener = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
         let until = Shutdown::new();
         let mut tasks = JoinSet::new();
@@ -197,9 +200,9 @@ mod tests {
 
     #[tokio::test]
     async fn port_that_is_taken_is_named() {
-        let first = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let first = bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = first.local_addr().unwrap();
-        let error = bind(address).await.unwrap_err();
+        let error = bind(address).unwrap_err();
         assert!(error.to_string().contains(&address.to_string()), "{error}");
     }
 }

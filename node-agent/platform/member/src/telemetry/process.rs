@@ -81,7 +81,12 @@ pub fn resident_bytes() -> u64 {
     field(&status, "VmRSS:").unwrap_or(0).saturating_mul(1024)
 }
 
-/// Parses one numeric field of `/proc/self/status` (proc_pid_status(5)), such as `VmRSS: 1234 kB`.
+/// The bytes that this process has read from files and pipes; 0 if Linux does not count them.
+pub(crate) fn bytes_read() -> u64 {
+    field(&fs::read_to_string("/proc/self/io").unwrap_or_default(), "rchar:").unwrap_or(0)
+}
+
+/// Parses one numeric field of a file like `/proc/self/status` (proc_pid_status(5)), such as `VmRSS: 1234 kB`.
 fn field(status: &str, name: &str) -> Option<u64> {
     status
         .lines()
