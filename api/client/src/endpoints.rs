@@ -76,6 +76,9 @@ endpoints! {
         /// The status of any member.
         STATUS: Get "/v1/status", Public, timeout = Timeout::Status;
         fn status() -> MemberStatus;
+        /// Commits an entry that changes nothing, which proves that the group can store a write.
+        PROBE: Post "/v1/probe", READ, output = Output::EmptyObject, timeout = Timeout::Membership;
+        fn probe();
         /// To any member: the path of a link that logs a browser in to the status page.
         LOGIN_LINK: Post "/v1/login-link", READ;
         fn login_link() -> String;

@@ -30,6 +30,9 @@ pub struct Args {
     /// For monitoring: exit with 0 only if every group is healthy, with 4 if one is degraded, and with 3 if one is down.
     #[arg(long)]
     check: bool,
+    /// First let each group commit a write that changes nothing, and exit with 3 if one cannot. An idle group writes none by itself.
+    #[arg(long)]
+    probe: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -82,6 +85,11 @@ impl<'a> Listing<'a> {
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (mut members, mut caches, mut notes) = (Vec::new(), Vec::new(), String::new());
     let mut first_dir = None;
+    let unproven = if args.probe {
+        probe(&args.target).await?
+    } else {
+        None
+    };
     for (dir, group) in selection::statuses(&args.target, args.target.service).await? {
         let (rows, warnings) = self::caches(&group);
         let own_cache = || group.iter().filter(|row| row.role == Role::Cache);
@@ -101,7 +109,10 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     // The alarm of an edge cache on this machine counts too, because its group's verdict may be out of reach.
     let own_caches = members.iter().filter(|row| row.role == Role::Cache);
     let cache_alarms = own_caches.filter_map(Finding::alarm_of);
-    let worst = healths.chain(cache_alarms.map(|alarm| alarm.effect())).max();
+    let worst = healths
+        .chain(cache_alarms.map(|alarm| alarm.effect()))
+        .chain(unproven)
+        .max();
     let members = [members, caches].concat();
     let text = if args.json {
         let listing = Listing {
@@ -119,7 +130,11 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     output::stdout().write_all(text.as_bytes())?;
     if is_running {
-        return Ok(ExitCode::from(exit_code(args.json, args.check, worst)));
+        return Ok(ExitCode::from(exit_code(
+            args.json && !args.probe,
+            args.check,
+            worst,
+        )));
     }
     let dir = group::resolve_dir(first_dir.as_deref())?;
     // Only a member's own data directory has a lock file at its top.
@@ -135,6 +150,29 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         dir.display()
     )?;
     Ok(ExitCode::FAILURE)
+}
+
+/// Asks each selected group to commit a probe. Returns [`GroupHealth::Down`] if one does not, and says why.
+async fn probe(target: &Target) -> anyhow::Result<Option<GroupHealth>> {
+    let mut health = None;
+    for (dir, group) in selection::statuses(target, target.service).await? {
+        let Some(service) = group.first().map(|row| row.service) else {
+            continue;
+        };
+        let target = dir.into_iter().fold(target.clone(), Target::in_dir);
+        if let Err(error) = target
+            .leader(service)?
+            .ask(|client, _| async move { client.probe().await })
+            .await
+        {
+            writeln!(
+                output::stderr(),
+                "quorate-agent: the probe of the {service} group failed: {error:#}"
+            )?;
+            health = Some(GroupHealth::Down);
+        }
+    }
+    Ok(health)
 }
 
 /// The exit code if a member responds. `worst` is the worst health of any group.

@@ -78,6 +78,8 @@ pub trait Control: Send + Sync + 'static {
     fn remove(&self, id: NodeId) -> Step<'_, ()>;
     /// Transfers leadership. Without `to`, the node chooses the next leader.
     fn transfer(&self, to: Option<NodeId>) -> Step<'_, ()>;
+    /// Commits an entry that changes nothing.
+    fn probe(&self) -> Step<'_, ()>;
     /// Takes a backup that includes the log at least up to the index `at_least`.
     fn backup(&self, service: ServiceKind, at_least: u64) -> Step<'_, TakenBackup>;
     /// The last entry of the member's log.
@@ -123,6 +125,9 @@ impl Control for Node {
     }
     fn transfer(&self, to: Option<NodeId>) -> Step<'_, ()> {
         Box::pin(Self::transfer(self, to))
+    }
+    fn probe(&self) -> Step<'_, ()> {
+        Box::pin(Self::probe(self))
     }
     fn backup(&self, service: ServiceKind, at_least: u64) -> Step<'_, TakenBackup> {
         Box::pin(Self::backup(self, service.name(), at_least))
@@ -222,6 +227,7 @@ pub fn router(mut admin: Admin) -> Router {
     handlers.add_raw(endpoints::READYZ, readyz);
     handlers.add_raw(endpoints::METRICS, metrics);
     handlers.add(endpoints::STATUS, status);
+    handlers.add(endpoints::PROBE, probe);
     handlers.add_raw(endpoints::RELAY, relay::relay);
     login::register(&mut handlers);
     membership::register(&mut handlers);
@@ -273,6 +279,22 @@ async fn readyz(Call { admin, .. }: Call, _: Body) -> Outcome<Response> {
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     })
 }
+
+async fn probe(Call { admin, .. }: Call, (): ()) -> Outcome<()> {
+    let limit = admin.control.stretch(PROBE_TIMEOUT);
+    let stalled = |_| {
+        ErrorResponse::new(
+            StatusCode::CONFLICT,
+            format!("the group has not stored a write within {} s", limit.as_secs()),
+        )
+    };
+    Ok(tokio::time::timeout(limit, admin.control.probe())
+        .await
+        .map_err(stalled)??)
+}
+
+/// Long enough for the verdict to name a stalled disk.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(7);
 
 async fn metrics(Call { admin, .. }: Call, _: Body) -> Outcome<Response> {
     let seen = admin.look();

@@ -85,6 +85,9 @@ impl Control for Fake {
             response
         })
     }
+    fn probe(&self) -> Step<'_, ()> {
+        self.response("probe".to_owned(), ())
+    }
     fn log_end(&self) -> LogEnd {
         LogEnd::default()
     }
