@@ -204,6 +204,26 @@ fn store_that_outgrows_its_disk_runs_on_and_starts_again() {
 }
 
 #[test]
+fn store_that_has_filled_its_disk_recovers_by_a_deletion() -> anyhow::Result<()> {
+    let mut group = Group::prepare(Setup::kv().members(1).group_options())?;
+    let _disk = Disk::small(&group.member_dir("kv-0"))?;
+    group.launch()?;
+    let value = group.scratch().join("value");
+    let url = |path: &str| format!("http://127.0.0.1:{}/v1/kv{path}", group.kv_port());
+    let put = |key: String| anyhow::Ok(curl(url(&key)).args(["-T"]).args([&value]).response()?.0);
+    // Small values still fit where large ones are refused.
+    for bytes in [1_000_000, 100_000] {
+        fs::write(&value, "v".repeat(bytes))?;
+        ensure!((0..200).any(|number| put(format!("/k{bytes}-{number}")).is_ok_and(|status| status == 507)));
+    }
+    curl(url("?prefix=k")).args(["-X", "DELETE"]).text()?;
+    fs::write(&value, "v".repeat(1_000_000))?;
+    group.await_alarm(1, None)?;
+    ensure!(put("/after".to_owned())? == 200);
+    Ok(())
+}
+
+#[test]
 fn store_on_a_full_disk_is_down_only_once_it_refuses_writes() -> anyhow::Result<()> {
     let mut group = Group::prepare(Setup::kv().members(1).group_options())?;
     let disk = Disk::small(&group.member_dir("kv-0"))?;

@@ -42,6 +42,11 @@ pub trait State: Default + Send + Sync + 'static {
     /// the log, so [`State::apply`] may use it. It is set before each command, and does not belong in a snapshot.
     fn set_wall_offset(&mut self, _offset_ms: i64) {}
 
+    /// Whether the command stores no new data. Such a command is accepted on a full disk, so that deletions can free it.
+    fn only_frees(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// Whether [`State::apply`] may need more than a few milliseconds for this command. It then runs on a separate
     /// thread, so that heartbeats continue. A needless `true` costs two thread switches.
     fn may_take_long(&self, _at: LogTime, _command: &Self::Command) -> bool {

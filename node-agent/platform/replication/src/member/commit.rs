@@ -5,6 +5,7 @@ use openraft::error::{ClientWriteError, Fatal, RaftError};
 use crate::contract::errors::ProposeError;
 use crate::member::Member;
 use crate::raft::running::Running;
+use crate::storage::space::Reservation;
 use crate::storage::types::Proposal;
 
 /// Commits `proposal`, and returns the outcome of applying it here. `T` must be the type of that outcome.
@@ -13,10 +14,20 @@ pub(crate) async fn commit<T: 'static>(
     running: &Running,
     proposal: Proposal,
 ) -> Result<T, ProposeError> {
+    let reserved = running.space.reserve_command(proposal.payload().len());
+    commit_reserved(member, running, proposal, reserved).await
+}
+
+/// Like [`commit`], with the log space that the caller could reserve.
+pub(crate) async fn commit_reserved<T: 'static>(
+    member: &Member,
+    running: &Running,
+    proposal: Proposal,
+    reserved: Option<Reservation>,
+) -> Result<T, ProposeError> {
     if running.is_isolated() {
         return Err(ProposeError::NotLeader { leader: None });
     }
-    let reserved = running.space.reserve_command(proposal.payload().len());
     let _reserved = reserved.ok_or(ProposeError::StorageFull)?;
     match running.raft.client_write(proposal).await {
         Ok(response) => {

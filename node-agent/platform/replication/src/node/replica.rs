@@ -23,7 +23,7 @@ use crate::contract::repairs::Repairs;
 use crate::contract::rules::{NoRules, RulesInForce};
 use crate::contract::state::State;
 use crate::member::Member;
-use crate::member::commit::commit;
+use crate::member::commit::commit_reserved;
 use crate::member::rules::stamp;
 use crate::member::status::status;
 use crate::membership::transfer::transfer;
@@ -102,6 +102,7 @@ impl<S: State> Replica<S> {
             .member
             .running()
             .ok_or(ProposeError::NotLeader { leader: None })?;
+        let only_frees = S::only_frees(&command);
         let command = postcard::to_allocvec(&command).expect("a command in memory always serialises");
         debug_assert!(
             command.len() <= COMMAND_BYTES_MAX,
@@ -112,7 +113,12 @@ impl<S: State> Replica<S> {
         self.member.settle_clock(running);
         let stamp = self.member.clock(|clock, now| clock.stamp(now, latest_ms));
         let proposal = codec::command_proposal(stamp, &command);
-        commit(&self.member, running, proposal).await
+        let bytes = proposal.payload().len();
+        let reserved = match only_frees {
+            true => running.space.reserve_deletion(bytes),
+            false => running.space.reserve_command(bytes),
+        };
+        commit_reserved(&self.member, running, proposal, reserved).await
     }
 
     /// The timestamp that an entry would get if it were proposed here now: the log's clock, in milliseconds. It starts
@@ -244,6 +250,14 @@ impl<S: State> Replica<S> {
         let acked = running.raft.metrics().borrow_watched().last_quorum_acked;
         let as_leader = acked.map_or(Duration::MAX, |acked| acked.into_inner().elapsed());
         running.since_leader_contact().min(as_leader)
+    }
+
+    /// Whether this member's disk is full, and stays so until the state becomes smaller.
+    #[must_use]
+    pub fn needs_smaller_state(&self) -> bool {
+        self.member
+            .running()
+            .is_some_and(|running| running.space.is_stuck())
     }
 
     /// The last log index that this member knows to be committed; 0 before it has joined.

@@ -88,10 +88,17 @@ impl DiskSpace {
 
     /// Reserves log space for a command of this size; `None` if the disk is too full.
     pub(crate) fn reserve_command(&self, bytes: usize) -> Option<Reservation> {
-        let reservation = self.reserve(bytes as u64 + ENTRY_OVERHEAD_BYTES, true);
+        let reservation = self
+            .reserve_deletion(bytes)
+            .filter(|_| self.wal.space() != wal::Space::Full);
         self.has_refused
             .fetch_or(reservation.is_none(), Ordering::Relaxed);
         reservation
+    }
+
+    /// Like [`Self::reserve_command`], for a command that stores no new data. It may use what is left of a full log.
+    pub(crate) fn reserve_deletion(&self, bytes: usize) -> Option<Reservation> {
+        self.reserve(bytes as u64 + ENTRY_OVERHEAD_BYTES, true)
     }
 
     /// Whether the log has taken every command since the disk became full, and has room for another.
@@ -121,13 +128,14 @@ impl DiskSpace {
             reserved: self.reserved.clone(),
         };
         let (space, room) = (self.wal.space(), self.wal.room());
-        let room = match (has_commands, space) {
-            (true, wal::Space::Full) => 0,
-            (true, _) => room.commands,
-            (false, _) => room.entries,
-        };
+        let room = if has_commands { room.commands } else { room.entries };
         let fits = bytes == 0 || total <= room || (space == wal::Space::Ok && self.has_room_for(total));
         fits.then_some(reservation)
+    }
+
+    /// Whether the log is full, and the snapshot that would free it does not fit.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.wal.space() == wal::Space::Full && self.snapshots.lacks_space()
     }
 
     /// Whether a file may grow by this many bytes.

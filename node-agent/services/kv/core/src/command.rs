@@ -236,6 +236,40 @@ impl Change {
         }
     }
 
+    /// Whether the change stores no new data: it deletes, or is needed for a deletion.
+    #[must_use]
+    pub fn only_frees(&self) -> bool {
+        match self {
+            Self::By { change, .. }
+            | Self::Guarded { change, .. }
+            | Self::AsUser { change, .. }
+            | Self::AsLeaseUser { change, .. } => change.only_frees(),
+            Self::Transact(transaction) => {
+                let mut steps = transaction.then.iter().chain(&transaction.otherwise);
+                !steps.any(|step| matches!(step, crate::Step::Set { .. }))
+            }
+            Self::Txn(txn) => {
+                let mut puts = 0;
+                txn.puts(&mut |_| puts += 1);
+                puts == 0
+            }
+            _ => matches!(
+                self,
+                Self::Delete { .. }
+                    | Self::Revoke { .. }
+                    | Self::RemoveJournal { .. }
+                    | Self::Expire
+                    | Self::ExpireLeases(_)
+                    | Self::Compact { .. }
+                    | Self::Trim { .. }
+                    | Self::KeepPast { .. }
+                    | Self::Open { .. }
+                    | Self::OpenAbove { .. }
+                    | Self::Cancel
+            ),
+        }
+    }
+
     /// Whether the change grants, renews or revokes a lease.
     #[must_use]
     pub const fn is_of_lease(&self) -> bool {

@@ -174,6 +174,10 @@ impl State for KvState {
             .collect()
     }
 
+    fn only_frees(Command::Batch(requests): &Command) -> bool {
+        requests.iter().all(|request| request.change.only_frees())
+    }
+
     fn may_take_long(&self, at: LogTime, command: &Command) -> bool {
         self.is_expensive(at, command)
     }

@@ -99,6 +99,7 @@ impl MemberTasks {
             self.writes.report_quota(),
             self.authenticator.follow_users(),
             self.history.compact_periodically(),
+            self.history.drop_when_full(),
             self.etcd_metrics.count_leader_changes(&self.replica)
         );
     }

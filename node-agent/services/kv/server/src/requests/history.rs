@@ -25,6 +25,7 @@ const KEPT_FOR: Duration = Duration::from_secs(3600);
 /// How many times per retention period a member samples its revision, to estimate the age of revisions.
 const SAMPLES: u32 = 60;
 
+const FULL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long the first serializable read waits for the history to be enabled: longer than an fsync on a slow disk.
 const ENABLE_WAIT: Duration = Duration::from_millis(500);
 
@@ -151,6 +152,27 @@ impl MvccHistory {
             }
         }
         Ok(())
+    }
+
+    /// On a leader whose disk is full, drops the history, because snapshots would still hold deleted values in it. Never returns.
+    pub(crate) async fn drop_when_full(&self) {
+        let mut dropped_to = 0;
+        loop {
+            base::next_tick(FULL_CHECK_EVERY).await;
+            let leads = matches!(*self.replica.office().borrow(), Leadership::Leader { .. });
+            let revision = self.replica.local(KvState::revision);
+            if leads
+                && revision > dropped_to
+                && self.replica.needs_smaller_state()
+                && self
+                    .batcher
+                    .propose_internal(Change::Trim { revision })
+                    .await
+                    .is_ok()
+            {
+                dropped_to = revision;
+            }
+        }
     }
 
     /// Starts the record of evicted deletions, which lets quiet watches resume.

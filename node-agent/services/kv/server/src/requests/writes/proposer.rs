@@ -19,6 +19,9 @@ use crate::requests::outbox::Outbox;
 use crate::requests::peer::NotOrdered;
 use crate::requests::{RequestError, Requester};
 
+/// How often a deletion is proposed while the disk is full.
+const FULL_DISK_BATCHES_MAX: u32 = 25;
+
 /// Proposes writes, with retries and deduplication by request ID.
 pub(crate) struct Proposer {
     replica: Replica<KvState>,
@@ -83,6 +86,12 @@ impl Proposer {
         let mut in_doubt = matches!(identity, WriteIdentity::Client { first: false, .. });
         let expect = || self.outcomes.expect(&self.replica, identity.request());
         let expected = change.reads().then(expect);
+        // A full disk refuses a whole batch if that has new data, so a deletion tries again in another one.
+        let mut batches_left = if change.only_frees() {
+            FULL_DISK_BATCHES_MAX
+        } else {
+            1
+        };
         loop {
             let change = if in_doubt && deadline.is_over() {
                 Change::Cancel
@@ -123,7 +132,10 @@ impl Proposer {
                 Err(NoOutcome::InDoubt) => in_doubt = true,
                 Err(NoOutcome::Withdrawn) if !in_doubt => return Err(RequestError::Timeout),
                 Err(NoOutcome::NotOrdered(why @ NotOrdered::StorageFull)) if !in_doubt => {
-                    return Err(RequestError::NotOrdered(why));
+                    batches_left -= 1;
+                    if batches_left == 0 {
+                        return Err(RequestError::NotOrdered(why));
+                    }
                 }
                 Err(NoOutcome::Withdrawn | NoOutcome::NotOrdered(_)) => {}
             }
