@@ -32,6 +32,7 @@ use crate::raft::clock::Clock;
 use crate::raft::leadership::Lease;
 use crate::raft::running::Running;
 use crate::raft::state_machine::{Applied, Machine as _};
+use crate::raft::votes::last_two_leaders;
 use crate::storage::backup::BackupHook;
 use crate::storage::codec;
 use crate::storage::log_store::stored;
@@ -258,6 +259,16 @@ impl<S: State> Replica<S> {
         self.member
             .running()
             .is_some_and(|running| running.space.is_stuck())
+    }
+
+    /// The member that has transferred leadership to this one for `term`, and the term that it led. No other leader has
+    /// committed an entry, or confirmed a read, between the two. `None` after any other election.
+    pub async fn predecessor(&self, term: u64) -> Option<(NodeId, u64)> {
+        let (its_term, former) = (*self.member.leader.handed_over.lock())?;
+        let [before, last] = last_two_leaders(self.member.running()?).await?;
+        let is_direct = (before.term, before.node_id) == (its_term, former)
+            && (last.term, last.node_id) == (term, self.id());
+        is_direct.then_some((former, its_term))
     }
 
     /// The last log index that this member knows to be committed; 0 before it has joined.

@@ -108,6 +108,23 @@ pub(crate) async fn step_down(running: &Running, term: u64) -> OrStopped<()> {
     running.raft.vote(request).await.map(drop)
 }
 
+/// The last two leaders that have written to the log, in their order; `None` if the log no longer shows two.
+pub(crate) async fn last_two_leaders(running: &Running) -> Option<[crate::storage::types::LeaderId; 2]> {
+    let (sender, leaders) = tokio::sync::oneshot::channel();
+    let asked = running.raft.external_request(|state| {
+        let found = state.log_ids.last().and_then(|last| {
+            let mut earlier = (0..last.index).rev().map_while(|index| state.log_ids.get(index));
+            Some([
+                earlier.find(|id| id.leader_id != last.leader_id)?.leader_id,
+                last.leader_id,
+            ])
+        });
+        sender.send(found).ok();
+    });
+    asked.await.ok()?;
+    leaders.await.ok()?
+}
+
 /// Raft's vote and last entry. Its metrics may lag.
 pub(crate) async fn position(running: &Running) -> OrStopped<(Vote, Option<LogId>)> {
     // `with_raft_state` would log an error whenever a candidate cancels its call.

@@ -164,22 +164,36 @@ impl Locks {
             changes.changed().await;
             let watched = ahead.as_ref().map(|(key, _)| key.clone());
             let decided = self.replica.local(|state| {
-                let exists =
-                    |key: &Key, created| state.record(key).is_some_and(|record| record.created == created);
                 if state.revision() < contender.created {
                     // This member has not yet applied the write that created the contender's key.
                     return None;
                 }
-                if !exists(&contender.key, contender.created) {
+                if !exists(state, &contender.key, contender.created) {
                     return Some(Err(LockError::LeaseExpired));
                 }
-                if !ahead.as_ref().is_some_and(|(key, created)| exists(key, *created)) {
+                if !ahead
+                    .as_ref()
+                    .is_some_and(|(key, created)| exists(state, key, *created))
+                {
                     ahead = last_before(state, prefix, contender.created);
                 }
-                ahead.is_none().then(|| Ok(state.revision()))
+                ahead.is_none().then_some(Ok(()))
             });
             if let Some(decided) = decided {
-                return decided;
+                decided?;
+                #[cfg(simulation)]
+                if replication::simulation::is_planted("lock-without-barrier") {
+                    return Ok(contender.created);
+                }
+                // This member may still be catching up, and the key may have gone since. No key can come before it again.
+                let holds = |state: &KvState| {
+                    exists(state, &contender.key, contender.created).then(|| state.revision())
+                };
+                return self
+                    .barrier
+                    .current(Deadline::NONE, holds)
+                    .await?
+                    .ok_or(LockError::LeaseExpired);
             }
             let key = ahead.as_ref().map(|(key, _)| key);
             if key != watched.as_ref() {
@@ -333,6 +347,10 @@ impl Observer {
             }
         }
     }
+}
+
+fn exists(state: &KvState, key: &Key, created: u64) -> bool {
+    state.record(key).is_some_and(|record| record.created == created)
 }
 
 /// The common prefix of a lock's keys: `NAME/`.

@@ -10,7 +10,7 @@ mod tokens;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::{Command, OfflineWrite, Outcome, Owner, Value};
+use kv_core::{Command, LeaseStart, OfflineWrite, Outcome, Owner, Value};
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +65,8 @@ pub enum PeerRequest {
     AwaitApplied(u64),
     /// Logs a client of an edge cache in.
     Login(Login),
+    /// Takes the lease timers of this term from the member that has led it.
+    LeaseTimers(u64),
 }
 
 /// A request about one lease.
@@ -187,6 +189,8 @@ pub enum PeerResponse {
     Leases(Vec<LeaseStatus>),
     /// For [`PeerRequest::Login`].
     Login(LoginOutcome),
+    /// For [`PeerRequest::LeaseTimers`]: each lease with the milliseconds that it has left.
+    LeaseTimers(Vec<(LeaseStart, u64)>),
 }
 
 /// Why a command was not appended to the log.

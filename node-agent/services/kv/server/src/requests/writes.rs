@@ -101,10 +101,11 @@ impl Writes {
 
     /// Renews a leader-timed lease. Returns `None` if the renewal needs a log entry.
     async fn renew(&self, lease: u64, requester: Requester<'_>) -> Result<Option<Outcome>, RequestError> {
-        if let Some((user, _)) = requester.grant.user()
-            && !self.replica.local(|state| state.user_may_renew(user, lease))
-        {
-            return Err(RequestError::Declined(Declined::Auth(AuthError::Denied)));
+        if let Some((user, _)) = requester.grant.user() {
+            let denial = |state: &KvState| (!state.user_may_renew(user, lease)).then_some(AuthError::Denied);
+            if let Some(denial) = self.barrier.objection(requester.deadline, denial).await {
+                return Err(RequestError::Declined(Declined::Auth(denial)));
+            }
         }
         let query = LeaseQuery {
             lease,
@@ -151,8 +152,11 @@ impl Writes {
         // get that outcome. An edge cache does not check the quota, because its group does.
         let is_edge_cache = self.offline.is_edge_cache();
         // No alarm stops the merge of a queued write.
-        if let Some(kind) = self.replica.local(|state| state.alarm_against(&change))
-            && !requester.may_be_retry()
+        if !requester.may_be_retry()
+            && let Some(kind) = self
+                .barrier
+                .objection(deadline(), |state| state.alarm_against(&change))
+                .await
         {
             return Err(RequestError::Declined(Declined::Alarm(kind)));
         }
@@ -282,17 +286,10 @@ impl Writes {
 
     async fn exceeds_quota(&self, change: &Change, deadline: Deadline) -> Option<String> {
         let excess = |state: &KvState| quota::excess(state, change, self.limits.quota_bytes());
-        let local = self.replica.local(excess)?;
-        // This member may not have applied a deletion that freed space yet, so check the quota again with a
-        // linearizable read.
-        self.barrier
-            .linearizable(deadline, excess)
-            .await
-            .unwrap_or(Some(local))
-            .inspect(|_| {
-                self.last_refusal
-                    .send_replace(Some((tokio::time::Instant::now(), self.free_bytes())));
-            })
+        self.barrier.objection(deadline, excess).await.inspect(|_| {
+            self.last_refusal
+                .send_replace(Some((tokio::time::Instant::now(), self.free_bytes())));
+        })
     }
 
     /// Refuses a change that exceeds the quota. If an earlier attempt of the request was applied, returns that outcome

@@ -32,7 +32,7 @@ use crate::requests::metrics::Metrics;
 use crate::requests::rows::{found, timeout};
 use crate::requests::status::StatusHandle;
 
-/// Server bugs that the simulation can inject. [`Front`] implements them, so that the production code needs no hooks.
+/// Server bugs that the simulation can inject. [`Front`] implements most, so that the production code needs few hooks.
 pub const BUGS: &[Bug] = &[
     (
         "local-read",
@@ -57,6 +57,10 @@ pub const BUGS: &[Bug] = &[
     (
         "timeout-without-cancel",
         "A write that timed out is not cancelled through the log, so it may still take effect.",
+    ),
+    (
+        "lock-without-barrier",
+        "A lock is granted by the member's local state, which may be stale.",
     ),
     ("ended-lease-kept-alive", "Renewing an expired lease succeeds."),
     (
@@ -227,6 +231,23 @@ impl Front {
             ),
             None => timeout(),
         }
+    }
+
+    /// Waits for the lock `name`. Returns whether it is granted.
+    pub async fn lock(&self, name: &str, lease: u64) -> bool {
+        let (terms, grant, until) = (RequestOptions::default(), Grant::of_member(), Shutdown::new());
+        let requester = crate::requests::Requester {
+            terms: &terms,
+            grant: &grant,
+            deadline: Deadline::NONE,
+            awaits_apply: true,
+        };
+        let locks = &self.0.handles.locks;
+        self.0.handles.history.enable(Deadline::NONE).await.is_ok()
+            && locks
+                .acquire(name.as_bytes(), (lease, Value::default()), requester, &until)
+                .await
+                .is_ok()
     }
 
     /// Serves a gRPC call of etcd's API.

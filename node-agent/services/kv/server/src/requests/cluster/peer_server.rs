@@ -84,6 +84,7 @@ impl PeerServer {
                 let statuses = self.leader.query_leases_here(queries).await;
                 statuses.map_or_else(PeerResponse::NotOrdered, PeerResponse::Leases)
             }
+            PeerRequest::LeaseTimers(term) => PeerResponse::LeaseTimers(self.leader.hand_timers_over(term)),
             PeerRequest::AwaitApplied(index) => {
                 let replica = &self.leader.replica;
                 tokio::time::timeout(replica.stretch(APPLY_WAIT_MAX), replica.applied_to(index))

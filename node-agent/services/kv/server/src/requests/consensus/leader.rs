@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::outcomes::OutcomeCollector;
 use crate::requests::deadline::{now, reached};
 use crate::requests::leases::clock::LeaseClock;
-use crate::requests::leases::timers::LeaseTimers;
+use crate::requests::leases::timers::{LeaseTimers, TimeLeft};
 use crate::requests::peer::{self, LeaseQuery, LeaseStatus, NotOrdered, PeerRequest, PeerResponse};
 
 /// How long a member catches up for offline writes, before their sender retries or turns to another member.
@@ -28,6 +28,8 @@ const CONFIRM_WAIT: Duration = Duration::from_millis(200);
 /// How long a `Change::Expire` proposal waits for a new leader to finish renewing all leases. The renewal takes longer
 /// only after a very long outage.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
+/// How long a new leader waits for its predecessor's lease timers. Without them, each lease starts with its full TTL.
+const INHERIT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Maximum size of a peer's response.
 const REPLY_BYTES_MAX: usize = 256 << 20;
 
@@ -217,8 +219,35 @@ impl LeaderClient {
             let (timers, clock) = &mut *self.timers.0.lock();
             let now = clock.read(self.uptime_ms());
             timers.follow(state, term, now);
-            Some(work(timers, state, now))
+            (!timers.is_handed_over()).then(|| work(timers, state, now))
         })
+    }
+
+    /// Gives the timers of `term` to the next leader. This member renews no more leases in that term.
+    pub(crate) fn hand_timers_over(&self, term: u64) -> TimeLeft {
+        let (timers, clock) = &mut *self.timers.0.lock();
+        timers.hand_over(term, clock.read(self.uptime_ms()))
+    }
+
+    /// Continues the timers of the member that has transferred leadership to this one for `term`, if there is one.
+    pub(crate) async fn inherit_timers(&self, term: u64) {
+        let fetch = async {
+            let (former, its_term) = self.replica.predecessor(term).await?;
+            // Only applied leases have a timer.
+            self.replica
+                .applied_to(self.index_here(Duration::ZERO).await.ok()?)
+                .await;
+            match self
+                .ask_member(former, &PeerRequest::LeaseTimers(its_term))
+                .await?
+            {
+                PeerResponse::LeaseTimers(timers) => Some(timers),
+                _ => None,
+            }
+        };
+        let fetched = tokio::time::timeout(self.replica.stretch(INHERIT_WAIT_MAX), fetch).await;
+        let fetched = fetched.ok().flatten().unwrap_or_default();
+        self.with_timers(|timers, _, now| timers.inherit(term, fetched, now));
     }
 
     /// Keeps the clock of the lease timers running. Call it regularly while this member leads a quorum.

@@ -47,18 +47,18 @@ impl Expiry {
         let replica = &self.replica;
         let mut office = replica.office();
         loop {
-            let leads = matches!(*office.borrow_and_update(), Leadership::Leader { .. });
-            if !leads {
+            let held = *office.borrow_and_update();
+            let Leadership::Leader { term } = held else {
                 self.leader.let_time_pass_until(0);
                 if office.changed().await.is_err() {
                     return std::future::pending().await;
                 }
                 continue;
-            }
+            };
             tokio::select! {
                 () = self.run_clock() => {}
                 () = self.check_log_timed() => {}
-                () = self.check_leader_timed() => {}
+                () = self.check_leader_timed(term) => {}
                 _ = office.changed() => {}
             }
         }
@@ -90,7 +90,8 @@ impl Expiry {
     }
 
     /// Expires leader-timed leases. A leader that has been deposed unawares cannot commit that.
-    async fn check_leader_timed(&self) {
+    async fn check_leader_timed(&self, term: u64) {
+        self.leader.inherit_timers(term).await;
         let mut applied = self.replica.applied();
         loop {
             applied.mark_unchanged();

@@ -1,7 +1,7 @@
 //! The leader's timers for leader-timed leases. Pure.
 //!
 //! They exist only in memory. A new leader starts each at its full TTL, which ends later than any renewal that an earlier
-//! leader has acknowledged. Times are milliseconds of the clock in `clock.rs`.
+//! leader has acknowledged. After a planned transfer, it shortens them to what was left at its predecessor. Times are milliseconds of the clock in `clock.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,13 @@ pub(crate) struct LeaseTimers {
     due: BTreeSet<(u64, LeaseStart)>,
     /// The leases whose expiry may be in the log. They can no longer be renewed.
     expiring: BTreeSet<LeaseStart>,
+    /// The leases that were renewed in this term, until [`LeaseTimers::inherit`] has been called.
+    renewed: Option<BTreeSet<LeaseStart>>,
+    is_handed_over: bool,
 }
+
+/// Leases, each with the milliseconds that it has left.
+pub(crate) type TimeLeft = Vec<(LeaseStart, u64)>;
 
 impl LeaseTimers {
     /// Starts the timers of new leases. Call it before the methods below.
@@ -33,6 +39,7 @@ impl LeaseTimers {
         if term != self.term {
             *self = Self {
                 term,
+                renewed: Some(BTreeSet::new()),
                 ..Self::default()
             };
         }
@@ -47,7 +54,13 @@ impl LeaseTimers {
     }
 
     fn set(&mut self, state: &KvState, start: LeaseStart, now: u64) {
-        let ends = now.saturating_add(state.lease_ttl(start.lease).unwrap_or_default());
+        self.end_at(
+            start,
+            now.saturating_add(state.lease_ttl(start.lease).unwrap_or_default()),
+        );
+    }
+
+    fn end_at(&mut self, start: LeaseStart, ends: u64) {
         if let Some(before) = self.ends.insert(start, ends) {
             self.due.remove(&(before, start));
         }
@@ -67,6 +80,9 @@ impl LeaseTimers {
         };
         if query.renews && self.ends.contains_key(&start) {
             self.set(state, start, now);
+            if let Some(renewed) = &mut self.renewed {
+                renewed.insert(start);
+            }
         }
         match self.ends.get(&start) {
             Some(ends) => LeaseStatus::Running {
@@ -89,6 +105,39 @@ impl LeaseTimers {
                 .extend(Some(start).filter(|start| exists(state, *start)));
         }
         self.expiring.iter().copied().collect()
+    }
+
+    /// Gives the timers of `term` to the next leader.
+    pub(crate) fn hand_over(&mut self, term: u64, now: u64) -> TimeLeft {
+        if term != self.term {
+            return Vec::new();
+        }
+        self.is_handed_over = true;
+        let running = self
+            .ends
+            .iter()
+            .map(|(start, ends)| (*start, ends.saturating_sub(now)));
+        running
+            .chain(self.expiring.iter().map(|start| (*start, 0)))
+            .collect()
+    }
+
+    /// Whether the next leader has these timers, and would not know of another renewal.
+    pub(crate) const fn is_handed_over(&self) -> bool {
+        self.is_handed_over
+    }
+
+    /// Continues the previous leader's timers in `term`. Only the first call of a term has an effect.
+    pub(crate) fn inherit(&mut self, term: u64, timers: TimeLeft, now: u64) {
+        let Some(renewed) = self.renewed.take_if(|_| term == self.term) else {
+            return;
+        };
+        for (start, left) in timers {
+            let ends = now.saturating_add(left);
+            if !renewed.contains(&start) && self.ends.get(&start).is_some_and(|own| ends < *own) {
+                self.end_at(start, ends);
+            }
+        }
     }
 
     /// When the next timer ends.
@@ -149,6 +198,22 @@ mod tests {
         timers.follow(&state, 2, 500);
         assert_eq!(timers.expiring(&state, 600), []);
         assert_eq!(timers.expiring(&state, 601).len(), 1);
+    }
+
+    #[test]
+    fn lease_keeps_its_end_through_a_transfer_unless_it_was_renewed_meanwhile() {
+        for (is_renewed, ends) in [(false, 1035), (true, 1102)] {
+            let ((state, mut old), mut new) = (granted(), LeaseTimers::default());
+            new.follow(&state, 2, 1000);
+            if is_renewed {
+                new.answer(&state, RENEW, 1002);
+            }
+            assert_eq!((old.hand_over(3, 70), old.is_handed_over()), (vec![], false));
+            new.inherit(2, old.hand_over(1, 70), 1005);
+            assert_eq!((new.next_end(), old.is_handed_over()), (Some(ends), true));
+            new.inherit(2, old.hand_over(1, 99), 1006);
+            assert_eq!(new.next_end(), Some(ends));
+        }
     }
 
     #[test]

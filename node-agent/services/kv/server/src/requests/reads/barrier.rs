@@ -127,6 +127,19 @@ impl ReadBarrier {
         }
     }
 
+    /// The reason that `find` has to refuse a request. This member may lag, so a linearizable read must confirm the reason,
+    /// unless the deadline passes first.
+    pub(crate) async fn objection<T>(
+        &self,
+        deadline: Deadline,
+        find: impl Fn(&KvState) -> Option<T>,
+    ) -> Option<T> {
+        let local = self.replica.local(&find)?;
+        Box::pin(self.linearizable(deadline, find))
+            .await
+            .unwrap_or(Some(local))
+    }
+
     /// A linearizable read that never returns expired keys or leases. The closure `read` returns its result and the
     /// earliest expiry time in it. If that time has passed by this member's clock, the leader is asked to expire what
     /// is due, and the read is repeated.
