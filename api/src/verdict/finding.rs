@@ -162,6 +162,12 @@ impl Finding {
         Reason::SlowLink.finding(problem)
     }
 
+    /// The process of `member`, which leads, keeps pausing for this `time`.
+    #[must_use]
+    pub fn pausing(member: &str, time: Duration) -> Self {
+        Reason::SlowLink.finding(format!("{member} keeps pausing for over {} ms", magnitude(time)))
+    }
+
     /// The wall clock of `member` is `ahead_ms` milliseconds ahead of the group's.
     #[must_use]
     pub fn wrong_clock(member: &str, ahead_ms: i64) -> Self {

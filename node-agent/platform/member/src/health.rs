@@ -147,6 +147,7 @@ impl Monitor {
             findings.extend(name(id).map(|name| match part {
                 Slowness::Disk(time) => Finding::slow_disk(name, time),
                 Slowness::Link(time) => Finding::slow_link(name, time),
+                Slowness::Pauses(time) => Finding::pausing(name, time),
             }));
         }
         for (id, ahead_ms) in node.wrong_clocks() {

@@ -17,7 +17,7 @@ use operator_api::config::LogFormat;
 use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
-use prometheus::{IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use prometheus::{Gauge, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 use replication::{NodeStatus, Role};
 use tokio::time::Instant;
 use tracing_subscriber::filter::Targets;
@@ -113,6 +113,7 @@ struct Gauges {
     serving: IntGaugeVec,
     lag: IntGaugeVec,
     ready: IntGauge,
+    promise: Gauge,
     process: ProcessMetrics,
 }
 
@@ -169,6 +170,13 @@ impl Metrics {
                     "1 when the member has joined, caught up, and is not stopping.",
                 )?,
             )?,
+            promise: register(
+                &registry,
+                Gauge::new(
+                    "quorate_promise_seconds",
+                    "For how long voters promise their leader to elect no other.",
+                )?,
+            )?,
             process: ProcessMetrics::new(&registry)?,
         };
         Ok(Self {
@@ -223,6 +231,7 @@ impl Gauges {
             serving.set(status.serving.into());
         }
         // Only the leader knows each member's replication lag, so a follower exports no lag series.
+        self.promise.set(status.promise.as_secs_f64());
         self.lag.reset();
         let known: BTreeMap<&str, u64> = status
             .members
@@ -342,6 +351,7 @@ mod tests {
             serving: true,
             ready: true,
             cut_off: false,
+            promise: std::time::Duration::from_millis(200),
             members: vec![
                 member(1, true, Some(100)),
                 member(2, true, (role == Role::Leader).then_some(60)),

@@ -11,6 +11,7 @@ pub(crate) mod leadership;
 pub(crate) mod log_floor;
 pub(crate) mod network;
 pub(crate) mod pacing;
+pub(crate) mod pauses;
 pub(crate) mod pipeline;
 pub(crate) mod promise;
 pub(crate) mod running;

@@ -70,6 +70,10 @@ pub const BUGS: &[Bug] = &[
         "A restarted voter forgets that it has promised not to elect another leader.",
     ),
     (
+        "promise-of-sickest",
+        "Promises grow as far as the slowest follower needs, and not only as far as a majority does.",
+    ),
+    (
         "transfer-abandoned",
         "A transfer of leadership ends when its caller goes away, and then the member never serves again.",
     ),

@@ -169,6 +169,7 @@ impl Setup {
             serving: leads,
             ready: true,
             cut_off: false,
+            promise: Duration::from_millis(200),
             members: vec![info(2, other_address), info(1, own_address)],
             alarm: None,
             peer_certificates: None,

@@ -75,6 +75,8 @@ pub struct NodeStatus {
     pub role: Role,
     /// The highest Raft term that the member has seen.
     pub term: u64,
+    /// For how long voters promise their leader to elect no other, as far as this member knows. A failover waits that long.
+    pub promise: Duration,
     /// The highest log index that the member knows to be committed.
     pub commit_index: u64,
     /// The index of the last entry applied to the state.
@@ -114,6 +116,7 @@ impl Default for NodeStatus {
             node_id: None,
             role: Role::Learner,
             term: 0,
+            promise: Duration::ZERO,
             commit_index: 0,
             applied_index: 0,
             first_log_index: 0,
@@ -166,6 +169,8 @@ pub enum Slowness {
     Disk(Duration),
     /// The member takes this long to respond to the leader's heartbeats.
     Link(Duration),
+    /// The leader's own process keeps pausing for this long.
+    Pauses(Duration),
 }
 
 /// How a member became the leader.

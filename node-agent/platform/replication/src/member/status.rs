@@ -57,6 +57,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
         node_id: Some(running.identity.node_id),
         role: role(metrics.state),
         term: metrics.current_term,
+        promise: running.delays.promise(),
         commit_index,
         applied_index,
         first_log_index: running.wal.first_index().unwrap_or(0),

@@ -1,5 +1,5 @@
 //! Automatic leadership transfer: a leader hands over as soon as a voter with a better [`Rank`] is up to date, and
-//! when its own network keeps it from serving although the other voters could.
+//! when its own network or its pauses keep it from serving although the other voters could.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +89,7 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
     }
 }
 
-/// Watches for the faults of a leader's network that let its heartbeats through.
+/// Watches for the faults of a leader's network or machine that let enough of its heartbeats through.
 #[derive(Debug, Default)]
 struct OwnNetwork {
     commits: Stall,
@@ -144,6 +144,9 @@ impl OwnNetwork {
                 "full-sized packets did not reach it: check its network and its MTU",
             ),
         ];
+        if is_replaceable && running.delays.holds_group_back(Instant::now()) {
+            return Some("it kept pausing, and the other members did not: check its CPU and its memory");
+        }
         let limit = running.delays.stretch(STUCK_MAX);
         faults
             .into_iter()

@@ -203,6 +203,9 @@ fn spawn_elections(member: &Arc<Member>, running: &Running) {
     spawn(member, running, |member, running| {
         running.promise.store_limits(member.data.clone())
     });
+    spawn(member, running, |_, running| async move {
+        running.delays.pauses.watch().await
+    });
     spawn(member, running, Member::watch_progress);
     spawn(member, running, |_, running| elections::campaign(running));
     spawn(member, running, |_, running| {

@@ -101,7 +101,13 @@ pub(crate) fn candidates(metrics: &Metrics, running: &Running) -> Vec<(NodeId, O
         let rank = running
             .capabilities
             .rank_of(*id, running.delays.pace(*id).promise);
-        (rank.filter(|_| is_close), matched, *id)
+        // No priority makes up for a member that keeps pausing.
+        let best = Rank::Able(if running.delays.lags_in_bursts(*id) {
+            0
+        } else {
+            u8::MAX
+        });
+        (rank.filter(|_| is_close).map(|rank| rank.min(best)), matched, *id)
     });
     let ranked: BTreeSet<_> = ranked.collect();
     ranked.into_iter().rev().map(|(rank, _, id)| (id, rank)).collect()

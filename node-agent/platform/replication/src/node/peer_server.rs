@@ -169,6 +169,7 @@ impl PeerServer {
             rank: running.capabilities.eligibility.rank().to_string(),
             promise_ms: millis(promise),
             flush_ms: millis(running.delays.flush()),
+            paused_ms: millis(running.delays.pauses.total(Instant::now())),
         })
     }
 

@@ -261,6 +261,16 @@ impl<S: State> Replica<S> {
             .is_some_and(|running| running.space.is_stuck())
     }
 
+    /// Whether this member has had no leader with a quorum for longer than an election takes. Other members may have one.
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        let running = self
+            .member
+            .running()
+            .filter(|_| !self.member.leader.lease.is_valid());
+        running.is_some_and(|running| running.delays.is_cut_off()) && !self.is_current()
+    }
+
     /// The member that has transferred leadership to this one for `term`, and the term that it led. No other leader has
     /// committed an entry, or confirmed a read, between the two. `None` after any other election.
     pub async fn predecessor(&self, term: u64) -> Option<(NodeId, u64)> {

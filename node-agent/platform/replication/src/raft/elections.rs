@@ -14,9 +14,11 @@ use std::time::Duration;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tracing::info;
 
 use crate::contract::eligibility::Rank;
 use crate::raft::running::Running;
+use crate::raft::timers::PROMISE_MAX;
 use crate::raft::votes::{self, OrStopped, caught_up};
 
 /// How long after the end of its heartbeat stream a leader's port is probed.
@@ -31,7 +33,7 @@ const DOUBLINGS_MAX: u32 = 6;
 /// Campaigns whenever the election timeout expires. Returns when Raft shuts down.
 pub(crate) async fn campaign(running: Running) -> OrStopped<()> {
     let (timers, mut role) = (running.delays.timers, running.raft.server_metrics());
-    let (mut pause, mut backoff) = (timers.pause(), Backoff::default());
+    let (mut pause, mut backoff, mut logged) = (timers.pause(), Backoff::default(), None);
     loop {
         if role.borrow_and_update().state.is_leader() {
             if role.changed().await.is_err() {
@@ -45,6 +47,18 @@ pub(crate) async fn campaign(running: Running) -> OrStopped<()> {
             left = time_left(&running, pause, &mut backoff).await?;
         }
         if left.is_zero() {
+            // A member that is cut off repeats its pre-vote several times a second.
+            let (vote, heard) = (running.vote(), *running.heard_leader.lock());
+            if logged.replace((vote, heard)) != Some((vote, heard)) {
+                log_campaign(
+                    &running,
+                    if vote.committed {
+                        "the leader's heartbeats have stopped"
+                    } else {
+                        "the last election has produced no leader"
+                    },
+                );
+            }
             votes::campaign(&running).await?;
             // A repeated pre-vote changes no term, and the responses to the earlier ones still count.
             pause = timers.pause();
@@ -53,6 +67,11 @@ pub(crate) async fn campaign(running: Running) -> OrStopped<()> {
         // A new leader may shorten the timeout meanwhile.
         sleep(left.min(timers.promise() + pause)).await;
     }
+}
+
+fn log_campaign(running: &Running, reason: &str) {
+    let (term, promise) = (running.vote().leader_id.term, running.delays.promise());
+    info!(reason, term, unheard_for = ?running.since_leader_contact(), ?promise, "this member asks for an election");
 }
 
 /// The time until this member campaigns, unless a heartbeat arrives first. `pause` is the random part.
@@ -134,6 +153,7 @@ pub(crate) async fn replace_dead_leader(running: Running) -> OrStopped<()> {
         let end = running.promise.lock().await.until;
         sleep_until(end + timers.pause() / 20).await;
         if running.capabilities.eligibility.rank().is_able() && running.vote() == vote {
+            log_campaign(&running, "the leader's process has ended");
             votes::campaign(&running).await?;
         }
     }
@@ -160,6 +180,26 @@ pub(crate) async fn lead(running: Running, rests_when_idle: bool) -> OrStopped<(
         } else if in_office.elapsed() >= delays.contact_timeout() {
             votes::step_down(&running, term).await?;
         }
+        let (members, me) = (
+            role.borrow_watched().membership_config.clone(),
+            running.identity.node_id,
+        );
+        let could_lead = |voter| {
+            running
+                .capabilities
+                .rank_of(voter, PROMISE_MAX)
+                .is_some_and(Rank::is_able)
+        };
+        let has_successor = members
+            .membership()
+            .voter_ids()
+            .any(|voter| voter != me && could_lead(voter));
+        delays.adapt(
+            (term, me),
+            members.membership().get_joint_config(),
+            has_successor,
+            Instant::now(),
+        );
         let unheard = delays.unheard_for(&raft.metrics().borrow_watched());
         if sends_heartbeats(unheard, delays.contact_timeout()) {
             raft.trigger().heartbeat().await?;
@@ -167,7 +207,6 @@ pub(crate) async fn lead(running: Running, rests_when_idle: bool) -> OrStopped<(
             // Raft publishes its metrics after each message, and their watchers must notice that time has passed.
             raft.with_raft_state(|_| ()).await?;
         }
-        let members = role.borrow_watched().membership_config.clone();
         let voters = members.membership().voter_ids();
         let promises = voters.map(|voter| running.capabilities.promise_of(voter));
         let shortest = promises.fold(timers.promise(), Duration::min);

@@ -293,6 +293,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
     ) -> Result<Appended, RpcError> {
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let (sent, term) = (Instant::now(), rpc.vote.leader_id.term);
+        let paused = self.network.delays.pauses.total(sent);
         let overdue = self.overdue(self.network.delays.pace(self.target).promise / 2);
         let outcome = tokio::select! {
             biased;
@@ -306,11 +307,14 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         let appended = converted(Appended::try_from(response.reply.unwrap_or_default()))?;
         if appended.is_ok() {
             let [promise, flush] = [response.promise_ms, response.flush_ms].map(Duration::from_millis);
+            let received = Instant::now();
             let acknowledged = Acknowledged {
                 sent,
-                received: Instant::now(),
+                received,
                 promise,
                 flush,
+                paused: [paused, self.network.delays.pauses.total(received)],
+                follower_paused: Duration::from_millis(response.paused_ms),
             };
             self.network.delays.record(term, self.target, acknowledged);
         }

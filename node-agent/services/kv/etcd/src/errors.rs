@@ -108,6 +108,7 @@ errors! {
         NoLeader: "etcdserver: no leader",
         LeaderChanged: "etcdserver: leader changed",
         Stopped: "etcdserver: server stopped",
+        NoConnection: "there is no connection available",
         Timeout: "etcdserver: request timed out",
         TimeoutDueToLeaderFail: "etcdserver: request timed out, possibly due to previous leader failure",
         TimeoutDueToConnectionLost: "etcdserver: request timed out, possibly due to connection lost",

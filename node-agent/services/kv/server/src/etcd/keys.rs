@@ -19,9 +19,6 @@ use crate::requests::budget::Reserved;
 use crate::requests::reads::Fetched;
 use crate::requests::writes::OfflineOutcome;
 
-/// Name of a request metadata key. If its value is `false`, a put that no quorum commits quickly is queued as an
-/// offline write.
-const CONSISTENT: &str = "quorate-consistent";
 /// Name of the response metadata key that tells the client that its put was queued as an offline write.
 pub(crate) const QUEUED: &str = "quorate-remembered";
 
@@ -47,11 +44,7 @@ impl Kv for EtcdService {
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
         let put = requests::put(request.get_ref())?;
-        if request
-            .metadata()
-            .get(CONSISTENT)
-            .is_some_and(|given| given == "false")
-        {
+        if super::service::is_inconsistent(request.metadata().as_ref()) {
             return Box::pin(put_or_queue(self, request.metadata(), put)).await;
         }
         let caller = self.begin(request.metadata()).await?;
@@ -185,7 +178,7 @@ async fn write_reading(
     Ok((outcome, reserved))
 }
 
-/// Serves a put with [`CONSISTENT`] set to `false`.
+/// Serves a put that opts out of consistency: it is queued as an offline write if no quorum commits it quickly.
 async fn put_or_queue(
     service: &EtcdService,
     metadata: &MetadataMap,

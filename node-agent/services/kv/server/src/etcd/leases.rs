@@ -77,6 +77,7 @@ impl Lease for EtcdService {
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let (service, metadata) = (self.for_renewals(), request.metadata().clone());
+        service.admit_stream(&metadata).await?;
         let caller = service.begin(&metadata).await?;
         check_uses_leases(&caller)?;
         let open = (self.until.clone(), request.into_inner());

@@ -116,7 +116,13 @@ pub(crate) fn count(handles: &Handles, path: &str, response: &Response<Body>, be
     let refused = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
     let outcome = match refused.as_ref().map(Status::message) {
         None => "ok",
-        Some(text) if text == Error::NoLeader.text() || text == Error::Timeout.text() => "timeout",
+        Some(text)
+            if [Error::NoLeader, Error::Timeout, Error::NoConnection]
+                .map(Error::text)
+                .contains(&text) =>
+        {
+            "timeout"
+        }
         Some(text) if text == Error::TimeoutDueToLeaderFail.text() => "unknown",
         Some(_) => "refused",
     };

@@ -19,7 +19,7 @@ use crate::etcd::errors::{refused, status};
 use crate::etcd::messages::signed;
 use crate::requests::access::{self, CLIENT_ADDRESS, ETCD_TOKEN, Grant, TokenUse, ended_by};
 use crate::requests::budget::{EvictionSignal, Reserved};
-use crate::requests::deadline::Deadline;
+use crate::requests::deadline::{CUT_OFF_TIMEOUT, Deadline};
 use crate::requests::{Handles, RequestError, Requester};
 use crate::transport::bodies::IncomingRequest;
 use crate::transport::http::ConnectionSignals;
@@ -40,6 +40,10 @@ const LEADER_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Such a stream ends after this many consecutive checks find none. One check is not enough, because it may fall into a
 /// brief election. Ending a stream is costly: a Kubernetes API server then lists all its objects again.
 const LEADERLESS_CHECKS_MAX: u32 = 2;
+/// Request metadata with which a client opts out of consistency.
+const CONSISTENT: &str = "quorate-consistent";
+/// Request metadata that only etcd's Go client sends.
+const GO_CLIENT: &str = "client-api-version";
 /// Bytes that a request may have in addition to its values.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
 
@@ -173,6 +177,7 @@ impl EtcdService {
             _ if self.handles.users.may_be_stale() => Box::pin(self.caller_once_current(metadata)).await?,
             judged => judged?,
         };
+        let caller = self.needing_quorum(caller, metadata.as_ref());
         match self.handles.history.enable(caller.deadline).await {
             Ok(()) => Ok(caller),
             Err(_) => Err(caller.timeout_error.into()),
@@ -181,12 +186,42 @@ impl EtcdService {
 
     /// Like [`EtcdService::caller`], after this member has caught up on users and roles.
     async fn caller_once_current(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
-        let deadline = self.anonymous(metadata)?.deadline;
+        let deadline = self
+            .needing_quorum(self.anonymous(metadata)?, metadata.as_ref())
+            .deadline;
         self.handles.users.current(deadline).await.map_err(status)?;
         Ok(EtcdCaller {
             deadline,
             ..self.caller(metadata)?
         })
+    }
+
+    /// A member that is cut off refuses such a caller at once, with an error on which its client tries another endpoint.
+    fn needing_quorum(&self, caller: EtcdCaller, headers: &HeaderMap) -> EtcdCaller {
+        if is_inconsistent(headers) || !self.replica().is_cut_off() {
+            return caller;
+        }
+        let is_go_client = headers.contains_key(GO_CLIENT) && !needs_leader(headers);
+        EtcdCaller {
+            deadline: Deadline::new(CUT_OFF_TIMEOUT, self.handles.limits.doubt()),
+            timeout_error: if is_go_client {
+                Error::NoConnection
+            } else {
+                Error::NoLeader
+            },
+            ..caller
+        }
+    }
+
+    /// Refuses a new stream on a member that is cut off, with the error on which etcd's clients try another endpoint.
+    /// `NoLeader` would not do, because they would then end their watches.
+    pub(crate) async fn admit_stream(&self, metadata: &MetadataMap) -> Result<(), Error> {
+        let headers = metadata.as_ref();
+        if needs_leader(headers) || is_inconsistent(headers) || !self.replica().is_cut_off() {
+            return Ok(());
+        }
+        tokio::time::sleep(CUT_OFF_TIMEOUT).await;
+        Err(Error::Stopped)
     }
 
     /// Like [`EtcdService::begin`], for a read. A serializable one needs no quorum.
@@ -283,12 +318,16 @@ impl EtcdService {
             .map_err(|_| Error::NoLeader)
     }
 
-    /// Completes when the client requires a leader and this member has had none for a second or two.
+    /// Completes when this member has had no leader for a second or two, unless the client opts out of consistency.
     pub(crate) fn leader_lost(&self, metadata: &MetadataMap) -> impl Future<Output = Error> + use<> {
         let (replica, is_needed) = (self.replica().clone(), needs_leader(metadata.as_ref()));
+        let stays = is_inconsistent(metadata.as_ref());
         async move {
             if !is_needed {
-                return std::future::pending().await;
+                while stays || !replica.is_cut_off() {
+                    tokio::time::sleep(LEADER_CHECK_EVERY).await;
+                }
+                return Error::Stopped;
             }
             let mut failed = 0;
             while failed < LEADERLESS_CHECKS_MAX {
@@ -342,6 +381,12 @@ impl EtcdService {
             reserved => self.streamed(Outgoing::of(&message), reserved),
         }
     }
+}
+
+pub(crate) fn is_inconsistent(headers: &HeaderMap) -> bool {
+    headers
+        .get(CONSISTENT)
+        .is_some_and(|consistent| consistent == "false")
 }
 
 fn needs_leader(headers: &HeaderMap) -> bool {

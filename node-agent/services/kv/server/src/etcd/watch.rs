@@ -51,6 +51,7 @@ impl Watch for EtcdService {
         &self,
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
+        self.admit_stream(request.metadata()).await?;
         let caller = match self.begin(request.metadata()).await {
             Ok(caller) => caller,
             Err(status) => {

@@ -14,7 +14,7 @@ use replication::Shutdown;
 use crate::native::outcomes;
 use crate::requests::access::{Grant, Level, TokenUse, ended_by};
 use crate::requests::budget::Reserved;
-use crate::requests::deadline::{Deadline, now};
+use crate::requests::deadline::{CUT_OFF_TIMEOUT, Deadline, now};
 use crate::requests::events::{EventStream, StreamEvent};
 use crate::requests::{Handles, Requester, metrics};
 
@@ -282,6 +282,9 @@ impl NativeApi {
     ) -> Result<NativeResponse, Refusal> {
         let deadline = match terms.blocking {
             true => Deadline::NONE,
+            false if !terms.local && self.handles.cluster.replica().is_cut_off() => {
+                Deadline::new(CUT_OFF_TIMEOUT, self.handles.limits.doubt())
+            }
             false => Deadline::new(self.timeout(terms.timeout), self.handles.limits.doubt()),
         };
         let requester = Requester {

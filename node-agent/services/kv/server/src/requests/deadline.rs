@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
+/// The timeout of a request that needs a quorum, on a member that is cut off. It is not 0, so that clients which retry at once
+/// do not spin.
+pub(crate) const CUT_OFF_TIMEOUT: Duration = Duration::from_millis(20);
+
 /// The two deadlines of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Deadline {
