@@ -18,7 +18,7 @@ use crate::world::{Plan, TICK, World, note_step};
 /// Timeout for reaching a state, in virtual time.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// One-way latency in the Raft paper's cluster, where a request, its disk write and its response took about 15 ms.
-const PAPER_LATENCY: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(8));
+pub(crate) const PAPER_LATENCY: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(8));
 /// The leader dies at a random moment between two heartbeats. No profile has a longer pause between them.
 const HEARTBEAT_MAX_MS: u64 = 100;
 /// `membership` polls the group at least this often.
@@ -31,14 +31,24 @@ const STALL: Duration = Duration::from_millis(215);
 /// Number of stalls, alternating between the leader and its followers.
 const STALLS: usize = 20;
 
-/// A group in virtual time whose members have no clients.
-struct Group<'a> {
-    sim: Sim<'a>,
-    world: Arc<World>,
+/// The lengths of a sick follower's outages, and how often each is repeated.
+const OUTAGES: [Duration; 3] = [
+    Duration::from_secs(1),
+    Duration::from_secs(3),
+    Duration::from_secs(8),
+];
+const FLAPS: usize = 6;
+/// The longest election timeout of `lan`, and time for a second round.
+const FAILOVER_MAX: Duration = Duration::from_millis(1500);
+
+/// A group in virtual time without the usual clients.
+pub(crate) struct Group<'a> {
+    pub(crate) sim: Sim<'a>,
+    pub(crate) world: Arc<World>,
 }
 
 impl Group<'_> {
-    fn new(members: usize, seed: u64, root: &Path, latency: (Duration, Duration)) -> Self {
+    pub(crate) fn new(members: usize, seed: u64, root: &Path, latency: (Duration, Duration)) -> Self {
         let plan = Plan {
             seed,
             members,
@@ -66,7 +76,7 @@ impl Group<'_> {
         Self { sim, world }
     }
 
-    fn pass(&mut self, time: Duration) -> anyhow::Result<()> {
+    pub(crate) fn pass(&mut self, time: Duration) -> anyhow::Result<()> {
         let until = self.sim.elapsed() + time;
         while self.sim.elapsed() < until {
             self.sim
@@ -78,7 +88,7 @@ impl Group<'_> {
     }
 
     /// Waits until `found` finds something.
-    fn until<T>(&mut self, what: &str, found: impl Fn(&World) -> Option<T>) -> anyhow::Result<T> {
+    pub(crate) fn until<T>(&mut self, what: &str, found: impl Fn(&World) -> Option<T>) -> anyhow::Result<T> {
         let latest = self.sim.elapsed() + DEADLINE;
         loop {
             if let Some(found) = found(&self.world) {
@@ -90,7 +100,7 @@ impl Group<'_> {
     }
 
     /// Waits until all members are up and vote, and returns the leader.
-    fn whole(&mut self) -> anyhow::Result<usize> {
+    pub(crate) fn whole(&mut self) -> anyhow::Result<usize> {
         self.world.whole.store(false, Ordering::Relaxed);
         self.until("the group is whole", |world| {
             let leader = world.machines.iter().position(|machine| machine.serves())?;
@@ -178,5 +188,36 @@ pub(crate) fn stall_members(seed: u64) -> anyhow::Result<()> {
         );
     }
     println!("no election started while members stalled {STALLS} times");
+    Ok(())
+}
+
+/// Lets the link of one follower come and go, and then cuts the leader's power. The failover must be as quick as ever.
+pub(crate) fn sicken_follower(seed: u64) -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    let mut group = Group::new(3, seed, root.path(), PAPER_LATENCY);
+    for outage in OUTAGES {
+        let leader = group.whole()?;
+        for _ in 0..FLAPS {
+            group.hold(&[(leader + 1) % 3], outage)?;
+            group.pass(Duration::from_secs(1))?;
+        }
+        let machine = group.world.machines[leader].clone();
+        ensure!(machine.serves(), "a sick follower has cost the leader its lease");
+        let died = group.sim.elapsed();
+        group.sim.crash(machine.name.as_str());
+        machine.close();
+        machine.disk.cut(&mut || true);
+        group.until("another member leads", |world| {
+            world.machines.iter().position(|machine| machine.serves())
+        })?;
+        let took = group.sim.elapsed() - died;
+        ensure!(
+            took < FAILOVER_MAX,
+            "the failover took {took:?}, after a follower's outages of {outage:?}"
+        );
+        group.sim.bounce(machine.name.as_str());
+        group.pass(POLL_INTERVAL_MAX)?;
+    }
+    println!("no sick follower delayed a failover");
     Ok(())
 }

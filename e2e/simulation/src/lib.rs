@@ -18,6 +18,7 @@ mod delays;
 mod elections;
 mod etcd;
 mod faults;
+mod late_lock;
 mod leases;
 mod liveness;
 mod local;

@@ -56,6 +56,12 @@ struct Arguments {
     /// Stalls members briefly, as busy CPUs would, and checks that none starts an election.
     #[arg(long)]
     standstills: bool,
+    /// Lets a follower's link come and go, and checks that the next failover is as quick as ever.
+    #[arg(long)]
+    sick_follower: bool,
+    /// Lets a lock move on while a waiter's member is cut off, and checks that it gets no second holder.
+    #[arg(long)]
+    late_lock: bool,
     /// Runs only this seed, in this process, and prints everything.
     #[arg(long)]
     one: Option<u64>,
@@ -73,7 +79,11 @@ const OPERATIONS_A_SEED_MIN: usize = 100;
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let seed = arguments.seed.unwrap_or(1);
-    if let Some(name) = arguments.plant.as_ref().filter(|_| arguments.standstills) {
+    if let Some(name) = arguments
+        .plant
+        .as_ref()
+        .filter(|_| arguments.standstills || arguments.sick_follower || arguments.late_lock)
+    {
         plant(name);
     }
     let outcome = if let Some(times) = arguments.elections {
@@ -82,6 +92,10 @@ pub fn main() -> ExitCode {
         with_seed(seed, || suspicion::compare(hours, seed))
     } else if arguments.standstills {
         with_seed(seed, || elections::stall_members(seed))
+    } else if arguments.sick_follower {
+        with_seed(seed, || elections::sicken_follower(seed))
+    } else if arguments.late_lock {
+        with_seed(seed, || crate::late_lock::catch_up(seed))
     } else if let Some(seed) = arguments.one {
         one(&arguments, seed)
     } else {
@@ -172,9 +186,12 @@ fn output(command: &mut Command) -> anyhow::Result<(bool, String)> {
 
 fn all(arguments: &Arguments) -> anyhow::Result<()> {
     let first = arguments.seed.unwrap_or_else(|| rand::random::<u64>() >> 16);
-    if arguments.plant.is_none() {
-        let (passed, said) = output(Command::new(std::env::current_exe()?).arg("--standstills"))?;
-        ensure!(passed, "stalled members: {said}");
+    for scene in ["--standstills", "--sick-follower", "--late-lock"]
+        .into_iter()
+        .filter(|_| arguments.plant.is_none())
+    {
+        let (passed, said) = output(Command::new(std::env::current_exe()?).arg(scene))?;
+        ensure!(passed, "{scene}: {said}");
         print!("{said}");
     }
     println!("seeds {first} to {}", first + arguments.seeds - 1);
