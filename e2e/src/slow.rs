@@ -79,3 +79,11 @@ impl Drop for Throttle {
         self.follow(None);
     }
 }
+
+/// Pauses a process for this long.
+pub fn pause(process: &crate::process::Process, time: Duration) -> anyhow::Result<()> {
+    crate::admin::expect_slow_members();
+    process.signal(Signal::STOP)?;
+    std::thread::sleep(time);
+    process.signal(Signal::CONT)
+}

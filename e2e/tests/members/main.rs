@@ -64,6 +64,7 @@ mod repeated_commands;
 mod restore_into;
 mod rolled_back;
 mod rotation;
+mod sick_member;
 mod silent_gap;
 mod sound_quorum;
 mod stored_config;

@@ -1,0 +1,186 @@
+//! One sick machine slows no other, and an idle group writes nothing.
+
+use std::os::unix::net::UnixDatagram;
+
+use anyhow::{Context as _, ensure};
+use e2e::clock::DEADLINE;
+use e2e::machines::{Machines, address};
+use e2e::process::{self, Process};
+use e2e::{Setup, Site as _, curl, eventually};
+use serde_json::{Value, json};
+
+fn url(member: usize, path: &str) -> String {
+    format!("http://{}:2391{path}", address(member))
+}
+
+/// Calls etcd's API through its JSON gateway.
+fn call(member: usize, method: &str, request: &Value) -> anyhow::Result<Value> {
+    curl(url(member, &format!("/v3/{method}")))
+        .post(&request.to_string())
+        .json()
+}
+
+fn grant_lease(member: usize) -> anyhow::Result<Value> {
+    Ok(call(member, "lease/grant", &json!({"TTL": 300}))?["ID"].take())
+}
+
+/// Makes a member drop all packets of the others. Clients still reach it.
+fn cut_off(machines: &Machines, member: usize) -> anyhow::Result<()> {
+    let others = [1, 2].map(|step| address((member + step - 1) % 3 + 1));
+    machines.block(member, &format!("ip saddr {{ {} }}", others.join(", ")))
+}
+
+#[test]
+fn member_that_is_cut_off_sends_clients_to_the_others() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        let leader = machines.await_whole()?;
+        let (follower, key) = (leader % 3 + 1, json!({"key": "YQ=="}));
+        call(leader, "kv/put", &key)?;
+        let watch = curl(url(follower, "/v3/watch")).post(&json!({"create_request": key}).to_string());
+        let watch = Process::start(
+            "the watch",
+            watch.args(["-N"]).command(),
+            machines.scratch().join("watch"),
+        )?;
+        watch.await_output("created")?;
+        cut_off(machines, follower)?;
+        watch.await_output("etcdserver: server stopped")?;
+        // The client gives up long before the timeout that it asks for.
+        let read = curl(url(follower, "/v1/kv/a?timeoutMs=60000"))
+            .args(["-m", "20"])
+            .response()?;
+        ensure!(read.0 == 504, "{read:?}");
+        curl(url(follower, "/v1/kv/a?consistent=false")).text()?;
+        let endpoints = [1, 2, 3].map(|member| url(member, "")).join(",");
+        for _ in 0..12 {
+            let mut put = e2e::etcd::client(&[], "etcdctl", &["put", "a", "1"])?;
+            put.env("ETCDCTL_ENDPOINTS", &endpoints);
+            process::run(put, None)?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn member_that_catches_up_grants_no_lock_that_has_moved_on() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        let leader = machines.await_whole()?;
+        let follower = leader % 3 + 1;
+        let lock = |lease| json!({"name": "am9i", "lease": lease});
+        let first = call(leader, "lock/lock", &lock(grant_lease(leader)?))?;
+        let lease = grant_lease(leader)?;
+        let waiter = curl(url(follower, "/v3/lock/lock")).post(&lock(lease.clone()).to_string());
+        let mut waiter = Process::start("the waiter", waiter.command(), machines.scratch().join("waiter"))?;
+        eventually("the follower has both keys", DEADLINE, || {
+            let queue = curl(url(follower, "/v1/kv?prefix=job/&consistent=false")).json()?;
+            ensure!(queue["items"].as_array().map(Vec::len) == Some(2), "{queue}");
+            Ok(())
+        })?;
+        cut_off(machines, follower)?;
+        call(leader, "lock/unlock", &json!({"key": first["key"]}))?;
+        // The follower applies the release long before the revocation that comes after these.
+        (0..7).try_for_each(|number| {
+            machines
+                .client_of(leader)?
+                .write(&format!("other{number}"), &"x".repeat(600_000))
+        })?;
+        call(leader, "lease/revoke", &json!({"ID": lease}))?;
+        call(leader, "lock/lock", &lock(grant_lease(leader)?))?;
+        machines.limit_rate(leader, "20mbit")?;
+        machines.unblock(follower)?;
+        waiter.wait(DEADLINE)?;
+        ensure!(!waiter.output().contains("\"key\""), "{}", waiter.output());
+        Ok(())
+    })
+}
+
+#[test]
+fn lease_keeps_its_remaining_time_through_a_planned_transfer() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        let leader = machines.await_whole()?;
+        let lease = json!({"ID": grant_lease(leader)?});
+        let left = || -> anyhow::Result<u32> {
+            Ok(call(leader, "lease/timetolive", &lease)?["TTL"]
+                .as_str()
+                .context("no TTL")?
+                .parse()?)
+        };
+        eventually("the lease ages", DEADLINE, || {
+            ensure!(left()? <= 295);
+            Ok(())
+        })?;
+        machines.make_leader(leader % 3 + 1)?;
+        let samples = (0..5).map(|_| left()).collect::<anyhow::Result<Vec<_>>>()?;
+        ensure!(samples[4] <= 295, "{samples:?}");
+        Ok(())
+    })
+}
+
+#[test]
+fn idle_group_commits_only_the_probes_that_are_asked_for() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        let leader = machines.await_whole()?;
+        let committed = || machines.metric(leader, "quorate_commit_index");
+        let before = committed()?;
+        machines.cli("status --probe")?;
+        ensure!(committed()? > before);
+        let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
+        let _stalls = [
+            machines.stall_disk(followers[0])?,
+            machines.stall_disk(followers[1])?,
+        ];
+        machines
+            .cli_says("status --probe", 3, "has not stored a write")
+            .map(drop)
+    })
+}
+
+#[test]
+fn starting_member_reports_its_progress_and_then_feeds_the_watchdog() -> anyhow::Result<()> {
+    Setup::kv().on_idle_machines(|machines| {
+        std::fs::create_dir_all(machines.data(1))?;
+        let disk = e2e::disk::Disk::small(&machines.data(1))?;
+        disk.fill()?;
+        let (socket, mut message) = (machines.scratch().join("notify"), [0; 256]);
+        let systemd = UnixDatagram::bind(&socket)?;
+        systemd.set_read_timeout(Some(DEADLINE))?;
+        let mut run = machines.command(1, &e2e::machines::RUN)?;
+        run.env("NOTIFY_SOCKET", socket).env("WATCHDOG_USEC", "1000000");
+        let _member = Process::start("the member", run, machines.scratch().join("output"))?;
+        let length = systemd.recv(&mut message)?;
+        let said = String::from_utf8_lossy(&message[..length]).into_owned();
+        ensure!(
+            said.contains("waiting for disk space") && said.contains("EXTEND_TIMEOUT_USEC"),
+            "{said}"
+        );
+        let probe = |path: &str| curl(format!("http://{}{path}", machines.admin_address(1)?)).response();
+        let (live, ready) = (probe("/healthz")?, probe("/readyz")?);
+        ensure!(
+            live.0 == 200 && ready.0 == 503 && ready.1.contains("waiting for disk space"),
+            "{ready:?}"
+        );
+        disk.free()?;
+        eventually("the member runs", DEADLINE, || machines.status(1))?;
+        while !message.starts_with(b"WATCHDOG=1") {
+            systemd.recv(&mut message)?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn leader_that_keeps_pausing_is_replaced() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        let leader = machines.await_whole()?;
+        let agent = machines.agent(leader)?;
+        // Each pause is a little longer than the last, so a promise that followed them would outlast all.
+        for pause in (0..16).map(|step| std::time::Duration::from_millis(100).mul_f64(1.2_f64.powi(step))) {
+            e2e::slow::pause(agent, pause)?;
+            machines.write("key", "value")?;
+            if machines.await_leader()? != leader {
+                return Ok(());
+            }
+        }
+        anyhow::bail!("it still leads")
+    })
+}
