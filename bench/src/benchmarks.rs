@@ -8,6 +8,7 @@ pub(crate) mod etcd;
 pub(crate) mod failover;
 pub(crate) mod growth;
 pub(crate) mod http_throughput;
+pub(crate) mod idle;
 pub(crate) mod kubernetes;
 pub(crate) mod kv;
 pub(crate) mod operator;

@@ -1,4 +1,6 @@
-//! Availability with slow disks, slow links and starved CPUs: the three services beside etcd, all with default options.
+//! Availability with slow disks, slow links, starved CPUs and one sick member: the three services beside etcd, all with default options.
+
+mod sick;
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -39,6 +41,9 @@ pub(crate) struct Arguments {
     /// The round trips between members, in milliseconds.
     #[arg(long, value_delimiter = ',', default_value = "1,100,500")]
     round_trips: Vec<u64>,
+    /// Measures only the cases with one sick member.
+    #[arg(long)]
+    only_sick: bool,
     /// The [`Trial`] that this process runs in namespaces of its own, as JSON.
     #[arg(long, hide = true)]
     trial: Option<String>,
@@ -59,14 +64,21 @@ struct Outcome {
     pause_seconds: Option<f64>,
 }
 
+#[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
+enum Condition {
+    Quiet,
+    /// The flush and the round trip in milliseconds.
+    Delayed([u64; 2]),
+    Starved,
+    Sick(sick::Sickness),
+}
+
 /// One server under one condition.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Trial {
     /// `None` is etcd.
     service: Option<ServiceKind>,
-    /// The flush and the round trip in milliseconds, if they are delayed.
-    delays: Option<[u64; 2]>,
-    is_starved: bool,
+    condition: Condition,
     etcd: PathBuf,
     outcome: PathBuf,
 }
@@ -76,18 +88,20 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let trial: Trial = serde_json::from_str(trial)?;
         return run_isolated(&[], || write_json(&trial.outcome, &trial.measure()?));
     }
-    let mut conditions = vec![("quiet LAN".to_owned(), None, false)];
+    let mut conditions = vec![("quiet LAN".to_owned(), Condition::Quiet)];
     for flush in &arguments.flushes {
         for round_trip in &arguments.round_trips {
             let name = format!("flush {flush} ms, round trip {round_trip} ms");
-            conditions.push((name, Some([*flush, *round_trip]), false));
+            conditions.push((name, Condition::Delayed([*flush, *round_trip])));
         }
     }
-    conditions.push(("starved CPUs".to_owned(), None, true));
+    conditions.push(("starved CPUs".to_owned(), Condition::Starved));
+    conditions.retain(|_| !arguments.only_sick);
+    conditions.extend(sick::CASES.map(|(name, sickness)| (name.to_owned(), Condition::Sick(sickness))));
     let note = format!("{DEPLOYED} etcd's used no TLS.");
     let mut results = Results::new(Layout::Grid, note);
-    for (name, delays, is_starved) in conditions {
-        let outcomes = outcomes(delays, is_starved)?;
+    for (name, condition) in conditions {
+        let outcomes = outcomes(condition)?;
         println!("{name}: {outcomes:.2?}");
         for (server, outcome) in SERVERS.into_iter().zip(outcomes) {
             let (server, service) = if server == "etcd" {
@@ -106,14 +120,13 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 /// Measures all servers at the same time, so that they meet the same machine.
-fn outcomes(delays: Option<[u64; 2]>, is_starved: bool) -> anyhow::Result<Vec<Outcome>> {
+fn outcomes(condition: Condition) -> anyhow::Result<Vec<Outcome>> {
     let (place, etcd) = (tempfile::tempdir()?, e2e::etcd::programs()?.join("etcd"));
     let measure = &|server: &str| -> anyhow::Result<Outcome> {
         let service = serde_json::from_value(server.into()).ok();
         let trial = Trial {
             service,
-            delays,
-            is_starved,
+            condition,
             etcd: etcd.clone(),
             outcome: place.path().join(server),
         };
@@ -125,7 +138,16 @@ fn outcomes(delays: Option<[u64; 2]>, is_starved: bool) -> anyhow::Result<Vec<Ou
         Ok(serde_json::from_slice(&std::fs::read(&trial.outcome)?)?)
     };
     scope(|threads| {
-        let trials = SERVERS.map(|server| threads.spawn(move || measure(server)));
+        let servers = if let Condition::Sick(_) = condition {
+            &SERVERS[..2]
+        } else {
+            &SERVERS
+        };
+        let trials = Vec::from_iter(
+            servers
+                .iter()
+                .map(|server| threads.spawn(move || measure(server))),
+        );
         trials
             .into_iter()
             .map(|trial| trial.join().ok().context("a trial panicked")?)
@@ -138,7 +160,10 @@ impl Trial {
         let mut machines = Setup::of(self.service.unwrap_or(ServiceKind::Kv))
             .client_network()
             .connect()?;
-        let delays = self.delays.map(|delays| delays.map(Duration::from_millis));
+        let delays = match self.condition {
+            Condition::Delayed(delays) => Some(delays.map(Duration::from_millis)),
+            _ => None,
+        };
         let _links = delays
             .map(|[_, round_trip]| slow_links(&machines, round_trip))
             .transpose()?;
@@ -146,13 +171,17 @@ impl Trial {
         for number in 1..=3 {
             self.start(&mut machines, number, delays.map(|[flush, _]| flush))?;
             throttles.push(Throttle::start(
-                Some(machines.agent(number)?.pid()).filter(|_| self.is_starved),
+                Some(machines.agent(number)?.pid()).filter(|_| matches!(self.condition, Condition::Starved)),
             ));
             // The members are not paused in step.
             sleep(Duration::from_millis(67));
         }
         let mut outcome = Outcome::default();
-        if let Err(error) = self.fail_over(&mut machines, &mut outcome) {
+        let measured = match self.condition {
+            Condition::Sick(sickness) => self.fail_over_sick(&mut machines, sickness, &mut outcome),
+            _ => self.fail_over(&mut machines, &mut outcome),
+        };
+        if let Err(error) = measured {
             eprintln!(
                 "{:?} does not serve: {error:#}\n{}",
                 self.service,
@@ -238,16 +267,18 @@ impl Trial {
                     .at(member)
                     .read(&format!("guest{}", rand::random::<u32>()))?,
             ),
-            _ => {
-                let put = curl(format!("http://{member}/v3/kv/put")).post(r#"{"key":"YQ=="}"#);
-                let (status, text) = put
-                    .args(["-m", &REQUEST_TIMEOUT.as_secs().to_string()])
-                    .response()?;
-                ensure!(status == 200, "{text}");
-            }
+            _ => put(member, REQUEST_TIMEOUT)?,
         }
         Ok(())
     }
+}
+
+/// A put through etcd's API.
+fn put(member: SocketAddr, within: Duration) -> anyhow::Result<()> {
+    let put = curl(format!("http://{member}/v3/kv/put")).post(r#"{"key":"YQ=="}"#);
+    let (status, text) = put.args(["-m", &within.as_secs().to_string()]).response()?;
+    ensure!(status == 200, "{text}");
+    Ok(())
 }
 
 /// A member's address in the clients' network, which is not delayed.
