@@ -121,6 +121,19 @@ fn installer_that_is_assigned_without_once_at_a_terminal_needs_a_yes() -> anyhow
 }
 
 #[test]
+fn installer_that_is_assigned_without_once_by_a_script_gets_a_warning() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        machines
+            .cli_says(
+                "profiles assign debian web1",
+                0,
+                "installs a system at every boot",
+            )
+            .map(drop)
+    })
+}
+
+#[test]
 fn removed_kernel_of_an_assigned_profile_degrades_the_group_until_no_device_needs_it() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         let files = machines.cli("files ls")?;

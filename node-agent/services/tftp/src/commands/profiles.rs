@@ -158,8 +158,8 @@ pub(crate) async fn assign(
     changes: &Changes,
 ) -> anyhow::Result<()> {
     order.check(devices)?;
-    if !order.once && !devices.is_empty() && !changes.check && output::is_interactive() {
-        confirm_every_boot(leader, profile).await?;
+    if !order.once && !devices.is_empty() {
+        confirm_every_boot(leader, profile, !changes.check && output::is_interactive()).await?;
     }
     let edits = Vec::from_iter(devices.iter().map(|device| order.edit(profile, device)));
     let edited = devices::apply(leader, &edits, changes).await?;
@@ -188,15 +188,20 @@ pub(crate) async fn assign(
     warn_of_proxy_dhcp(leader, devices.iter().any(needs_answer_all)).await
 }
 
-/// Asks before a profile that installs is assigned permanently, which is what a forgotten `--once` does.
-async fn confirm_every_boot(leader: &Leader, name: &str) -> anyhow::Result<()> {
+/// Asks before a profile that installs is assigned permanently, which is what a forgotten `--once` does. If it
+/// cannot ask, it warns.
+async fn confirm_every_boot(leader: &Leader, name: &str, can_ask: bool) -> anyhow::Result<()> {
     // `local` and stored scripts have no record, and the assignment reports any other error.
     let shown = leader
         .ask(|client, _| async move { client.boot_profile(name).await })
         .await;
     if shown.is_ok_and(|profile| profile.installs) {
         let question = format!("The profile `{name}` installs a system. Install at every boot?");
-        ensure!(output::agrees(&question)?, "nothing was assigned: add --once");
+        let warning = format!("the profile `{name}` installs a system at every boot, unless you add --once");
+        match can_ask {
+            true => ensure!(output::agrees(&question)?, "nothing was assigned: add --once"),
+            false => writeln!(output::stderr(), "warning: {warning}")?,
+        }
     }
     Ok(())
 }
