@@ -269,9 +269,12 @@ fn import_of_an_equal_file_is_refused_for_a_name_of_a_source() -> anyhow::Result
     let copy = tempfile::tempdir()?;
     std::fs::write(copy.path().join("stays"), "January")?;
     let import = format!("files import {}", copy.path().display());
-    group
-        .cli_says(&import, 1, "belongs to the file source `boot`")
-        .map(drop)
+    group.cli_says(&import, 1, "belongs to the file source `boot`")?;
+    std::fs::write(copy.path().join("goes"), "December")?;
+    std::fs::write(copy.path().join("new"), "December")?;
+    let said = group.cli_says(&format!("{import} --json"), 1, r#""of":"file new""#)?;
+    anyhow::ensure!(!said.contains(r#""of":"file goes""#), "{said}");
+    Ok(())
 }
 
 #[test]

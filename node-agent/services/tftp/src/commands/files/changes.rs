@@ -117,36 +117,48 @@ impl Put {
 impl Import {
     pub(super) async fn run(self, leader: &Leader) -> anyhow::Result<ExitCode> {
         let changes = &self.changes;
-        if changes.are_wanted() {
-            let known = import::known(leader).await?;
-            let (files, mut changed) = (
-                import::find(&self.root, &self.prefix).await?.files,
-                BTreeSet::new(),
-            );
-            for file in &files {
-                let (name, own) = (file.path.as_str(), digest_of(file.source.clone()).await?);
-                let found = difference(name, known.get(name).map(|file| &*file.sha256), Some(&own));
-                changed.extend(found.is_some().then_some(name));
-                changes.note(found);
-            }
-            if changes.check {
-                expect_unowned(leader, "", &changed).await?;
-                return changes.finish();
+        if changes.check {
+            return self.check(leader).await;
+        }
+        let before = match changes.are_wanted() {
+            true => Some(import::known(leader).await?),
+            false => None,
+        };
+        let imported = import::import(leader, &self.root, &self.prefix, (None, self.force)).await?;
+        if let Some(before) = before {
+            let after = import::known(leader).await?;
+            for name in &imported.stored {
+                let [from, to] = [&before, &after].map(|files| files.get(name).map(|file| &*file.sha256));
+                changes.note(difference(name, from, to));
             }
         }
-        let imported = import::import(leader, &self.root, &self.prefix, (None, self.force)).await?;
         warn(&imported.warnings)?;
         for left_out in &imported.left_out {
             writeln!(output::stderr(), "left out: {left_out}")?;
         }
-        let (files, bytes, same) = (imported.stored + imported.same, imported.bytes, imported.same);
+        let (bytes, same) = (imported.bytes, imported.same);
+        let files = imported.stored.len() + same;
         changes.say(format_args!("{files} files, {bytes} bytes, {same} unchanged"))?;
+        let code = changes.finish()?;
         ensure!(
             imported.failed == 0,
             "{} files or directories could not be read or stored; the rest is stored",
             imported.failed
         );
-        changes.finish()
+        Ok(code)
+    }
+
+    async fn check(&self, leader: &Leader) -> anyhow::Result<ExitCode> {
+        let (known, mut changed) = (import::known(leader).await?, BTreeSet::new());
+        let found = import::find(&self.root, &self.prefix).await?;
+        for file in &found.files {
+            let (name, own) = (file.path.as_str(), digest_of(file.source.clone()).await?);
+            let found = difference(name, known.get(name).map(|file| &*file.sha256), Some(&own));
+            changed.extend(found.is_some().then_some(name));
+            self.changes.note(found);
+        }
+        expect_unowned(leader, "", &changed).await?;
+        self.changes.finish()
     }
 }
 

@@ -5,7 +5,7 @@
 
 pub(super) mod batch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use admin_client::leader::Leader;
 use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
 use hyper::StatusCode;
-use operator_api::admin::FileInfo;
+use operator_api::admin::{FileInfo, StoredFile};
 use operator_api::config::LOCAL_ROOT;
 
 use tftp_core::path::FilePath;
@@ -26,8 +26,8 @@ use crate::content::hash_of;
 /// The result of an import.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Imported {
-    /// The number of files that were uploaded.
-    pub stored: usize,
+    /// The names of the files that were uploaded.
+    pub stored: BTreeSet<String>,
     /// The number of unchanged files.
     pub same: usize,
     /// The total size of the uploaded and the unchanged files.
@@ -50,8 +50,8 @@ pub(crate) struct Imported {
 
 /// The result of importing one file.
 enum FileOutcome {
-    /// The size, and the group's warnings.
-    Stored(u64, Vec<String>),
+    /// The name, the size, and the group's warnings.
+    Stored(String, u64, Vec<String>),
     /// The group finds the file faulty, perhaps only without the directory's other changes.
     Refused(ImportedFile, String),
     Same(u64),
@@ -181,7 +181,7 @@ async fn import_file(
         }
     }
     let error = match super::store(leader, &file.source, name, (source, is_forced, None)).await {
-        Ok(stored) => return Ok(FileOutcome::Stored(stored.file.size, stored.warnings)),
+        Ok(StoredFile { file, warnings }) => return Ok(FileOutcome::Stored(file.path, file.size, warnings)),
         Err(error) => error,
     };
     Ok(match error.downcast_ref::<ClientError>() {
@@ -200,10 +200,10 @@ async fn import_file(
 impl Imported {
     fn count(&mut self, outcome: FileOutcome) {
         match outcome {
-            FileOutcome::Stored(bytes, warnings) => {
+            FileOutcome::Stored(name, bytes, warnings) => {
                 let room = NAMED_MAX.saturating_sub(self.warnings.len());
                 self.warnings.extend(warnings.into_iter().take(room));
-                self.stored += 1;
+                self.stored.insert(name);
                 self.bytes += bytes;
             }
             FileOutcome::Same(bytes) => {
@@ -224,8 +224,9 @@ impl Imported {
 
     /// A one-line summary, for `local`.
     pub(crate) fn summary(&self, root: &Path) -> String {
-        let files = if self.stored == 1 { "file" } else { "files" };
-        let mut text = format!("{} {files} imported from {}", self.stored, root.display());
+        let count = self.stored.len();
+        let files = if count == 1 { "file" } else { "files" };
+        let mut text = format!("{count} {files} imported from {}", root.display());
         if self.same > 0 {
             text += &format!(", {} unchanged", self.same);
         }
@@ -298,7 +299,7 @@ mod tests {
     #[test]
     fn summary_lists_what_differs_from_the_directory() {
         let imported = Imported {
-            stored: 1,
+            stored: ["new".to_owned()].into(),
             same: 2,
             removed: 3,
             kept: vec!["switch.cfg".to_owned()],

@@ -89,7 +89,8 @@ pub(in crate::commands::files) async fn send_together(
 
 fn count_stored(files: &[ImportedFile], mut warnings: Vec<String>, imported: &mut Imported) {
     for file in files {
-        imported.count(FileOutcome::Stored(file.size, std::mem::take(&mut warnings)));
+        let warnings = std::mem::take(&mut warnings);
+        imported.count(FileOutcome::Stored(file.path.to_string(), file.size, warnings));
     }
 }
 
