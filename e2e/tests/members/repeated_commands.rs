@@ -5,7 +5,7 @@ use e2e::{Setup, Site};
 use serde_json::{Value, json};
 
 /// Checks each line, runs it, and does both again. Only the first run may change what `listing` prints.
-fn check_and_repeat(site: &impl Site, listing: &str, lines: &[&str]) -> anyhow::Result<()> {
+pub(super) fn check_and_repeat(site: &impl Site, listing: &str, lines: &[&str]) -> anyhow::Result<()> {
     for line in lines {
         for is_first in [true, false] {
             let before = site.cli(listing)?;

@@ -8,6 +8,8 @@ use e2e::machines::Machines;
 use e2e::{Setup, Site, eventually};
 use serde_json::{Value, json};
 
+use super::repeated_commands::check_and_repeat;
+
 /// Runs a test on one member, which has imported the files `a` and `b` from the directory `boot` on its disk.
 fn with_source(test: impl FnOnce(&mut Machines) -> anyhow::Result<()>) -> anyhow::Result<()> {
     Setup::tftp().members(1).on_idle_machines(|machines| {
@@ -57,8 +59,12 @@ fn new_directory_removes_nothing_until_accepted_and_undelete_reverts_that() -> a
         machines.write_file(1, "boot/c", "1")?;
         start(machines, &["boot"], &[])?;
         await_files(machines, "a=1 b=1 c=1", "files accept boot")?;
-        machines.cli("files accept boot")?;
+        machines.cli_says("files accept boot --check", 3, "source boot: differences")?;
+        ensure!(machines.cli("files history")?.contains("no matching file"));
+        machines.cli_says("files accept boot --json", 0, r#""changed":true"#)?;
         await_files(machines, "a=2 c=1", "is healthy")?;
+        machines.await_cli("files accept boot --check", 0, "")?;
+        machines.cli_says("files accept boot --json", 0, r#""changed":false"#)?;
         machines.cli_says("files history b", 0, "removed by the source boot")?;
         machines.write_file(1, "boot/a", "333")?;
         await_files(machines, "a=3 c=1", "is healthy")?;
@@ -92,7 +98,7 @@ fn restored_group_keeps_the_files_of_a_source_that_it_lacks() -> anyhow::Result<
         ))?;
         start(machines, &[], &[])?;
         await_files(machines, "a=1 b=1", "files keep boot")?;
-        machines.cli("files keep boot")?;
+        check_and_repeat(machines, "files ls --json", &["files keep boot"])?;
         await_files(machines, "a=1 b=1", "is healthy")
     })
 }
