@@ -3,7 +3,6 @@
 
 mod cache;
 mod contents;
-
 mod naming;
 mod probes;
 mod proxy_dhcp;
@@ -17,7 +16,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
-
 use listenfd::ListenFd;
 use member::config::{LiveConfig, Setup};
 use member::health::Lacks;

@@ -12,7 +12,6 @@ mod claims;
 mod contact;
 mod directory;
 mod drift;
-
 mod follow;
 mod held;
 mod http;

@@ -29,7 +29,6 @@ use tokio::time::Instant;
 use super::{Adapter, checked, propose_error, put_error};
 use crate::routes::error::{conflict, full, invalid, unavailable};
 pub(crate) use declared::Fetches;
-
 use output::Stages;
 
 /// Maximum number of devices for which one request renders their profile, to report a missing variable early.

@@ -21,7 +21,6 @@ use anyhow::{Context, ensure};
 use base::atomic::{FileMode, Fsync, StagedFile};
 use base::{printable, progress};
 use clap::builder::{OsStringValueParser, TypedValueParser};
-
 use cli::target::Target;
 use cli::{listing, output, table};
 use futures::{StreamExt, TryStreamExt};

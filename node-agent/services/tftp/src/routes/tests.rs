@@ -8,7 +8,6 @@ use axum::http::{HeaderMap, Request};
 use futures::TryStreamExt;
 use member::admin::ErrorResponse;
 use member::admin::fake::{Setup, TOKEN};
-
 use serde_json::{Value, json};
 use tower::ServiceExt;
 

@@ -7,9 +7,7 @@ use member::config::Effective;
 use member::service::Started;
 use operator_api::MemberConfig;
 use operator_api::config::ServiceSettings;
-
 use tftp_server::dhcp::{ProxyDhcp, ProxyDhcpOptions, ServerAddress};
-
 use tokio::sync::watch;
 
 use crate::admin::Adapter;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use member::config::{Effective, Reconfigure};
 use member::service::Inputs;
-
 use operator_api::config::{ServiceSettings, TftpSettings};
 use replication::Health;
 use tftp_server::files::{FileLimits, Files};

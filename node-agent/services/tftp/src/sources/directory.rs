@@ -12,7 +12,6 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
-
 use tftp_core::path::FilePath;
 use tftp_core::state::ContentHash;
 use tftp_server::files::{ImportedFile, Skipped, import, place_below};

@@ -7,7 +7,6 @@ use tftp_server::files::FILES_PER_ENTRY_MAX;
 use super::Sources;
 use super::contact::Contact;
 use super::held::Hashes;
-
 use super::plan::SourceListing;
 use super::source::{Copies, Source};
 

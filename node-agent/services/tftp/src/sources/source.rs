@@ -13,7 +13,6 @@ use tftp_server::files::Writable;
 
 use super::Chunks;
 use super::directory::Directory;
-
 use super::held::Hashes;
 use super::http::Download;
 use super::plan::SourceListing;

@@ -13,9 +13,7 @@ use tokio::time::Instant;
 
 use super::claims::Claims;
 use super::drift::Drift;
-
 use super::held::Hashes;
-
 use super::plan::{Plan, SourceListing, plan};
 use super::records::Records;
 use super::settle::{Readiness, Settling};
@@ -81,7 +79,6 @@ impl SourceSync {
             records: Records::new(source, sources),
             claims: Claims::default(),
             is_writable: source.writable.is_some(),
-
             failures: BTreeMap::new(),
             settling: Settling::default(),
             conflict_warning: String::new(),

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use member::admin::{Call, Outcome};
 use operator_api::admin::boot::{
@@ -133,7 +132,6 @@ impl Adapter {
             let stored = self.store_file(&path, &wanted).await;
             stored.with_context(|| format!("fetching {own_name}"))?;
         }
-
         self.check_templates(name, &mut profile).await?;
         self.try_profile(name, &profile).await?;
         self.change(Change::Declare(Declared::Profile(name.clone(), profile, digest)))

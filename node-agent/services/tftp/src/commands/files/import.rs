@@ -7,7 +7,6 @@ pub(super) mod batch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-
 use std::path::{Path, PathBuf};
 
 use admin_client::ClientError;
@@ -17,7 +16,6 @@ use futures::{StreamExt, TryStreamExt, stream};
 use hyper::StatusCode;
 use operator_api::admin::{FileInfo, StoredFile};
 use operator_api::config::LOCAL_ROOT;
-
 use tftp_core::path::FilePath;
 use tftp_server::files::{Import, ImportedFile};
 
