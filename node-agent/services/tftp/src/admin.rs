@@ -15,11 +15,9 @@ use member::admin::{Call, ErrorResponse, Handlers, Outcome};
 use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use replication::{ProposeError, ReadError, Replica};
 use tftp_core::path::FilePath;
-use tftp_core::state::{ContentHash, FileVersion, TftpState};
+use tftp_core::state::{Actor, ContentHash, FileVersion, TftpState};
 use tftp_server::content::ContentError;
-use tftp_server::files::{
-    DeclineKind, ExpectedContent, Files, GetError, PutError, RemoveError, StagedChange,
-};
+use tftp_server::files::{DeclineKind, ExpectedContent, Files, GetError, PutError, PutMode, StagedChange};
 use tftp_server::requests::{Controls, Metrics};
 use tftp_server::rules::Preview;
 use tftp_server::rules::template::TemplateRequest;
@@ -184,22 +182,23 @@ impl FileStore for Adapter {
 
     async fn put(&self, path: &str, by: Author, size: Option<u64>, body: ByteStream) -> Outcome<StoredFile> {
         self.check_own()?;
-        let (files, path) = (&self.files, checked(path)?);
+        let path = checked(path)?;
         self.replica.expect_commit();
-        let put = if let Some(source) = by.source() {
-            let expected = ExpectedContent { size, content: None };
-            let put = files.put_of(source, path.clone(), body, expected).await;
-            put.map(|version| (version, Vec::new()))
-        } else {
-            let terms = (by.force, by.sender);
-            files.put_with_warnings(path.clone(), body, size, terms).await
+        let mode = match by.source() {
+            Some(source) => PutMode::Of(source),
+            None if by.sender.is_some() => PutMode::Upload(by.sender),
+            None if by.force => PutMode::Force,
+            None => PutMode::Replace,
         };
-        let (version, warnings) = put.map_err(|error| match error {
+        let expected = ExpectedContent::size(size);
+        let put = self.files.put_as(path.clone(), body, expected, mode).await;
+        let (version, mut warnings) = put.map_err(|error| match error {
             PutError::OfAnother => conflict(format!(
                 "this file source may not change `{path}`: the file was uploaded manually or by another source"
             )),
             error => put_error(error),
         })?;
+        warnings.retain(|_| by.source().is_none());
         let file = info(&path, &version, by.source());
         Ok(StoredFile { file, warnings })
     }
@@ -254,14 +253,15 @@ impl FileStore for Adapter {
     async fn remove(&self, path: &str, by: Author) -> Outcome<()> {
         self.check_own()?;
         let path = checked(path)?;
-        let removed = match (by.source(), self.files.owned_by_source(&path, false)) {
-            (Some(source), _) => self.files.remove_from(source, path).await,
+        let actor = match (by.source(), self.files.owned_by_source(&path, false)) {
+            (Some(source), _) => Actor::Source(source.to_owned()),
             (None, Some(why)) => return Err(conflict(why)),
-            (None, None) => self.files.remove(path).await,
+            (None, None) => Actor::Admin,
         };
-        removed.map_err(|error| match error {
-            RemoveError::NotFound(path) => no_file(path),
-            RemoveError::Propose(error) => propose_error(error),
-        })
+        let removed = self.files.remove(path.clone(), actor).await;
+        match removed.map_err(propose_error)? {
+            true => Ok(()),
+            false => Err(no_file(path)),
+        }
     }
 }

@@ -41,9 +41,6 @@ pub enum PathError {
         /// The character's code point.
         code: u32,
     },
-    /// The name is not valid UTF-8.
-    #[error("file name is not UTF-8")]
-    NotUtf8,
 }
 
 impl FilePath {
@@ -76,14 +73,6 @@ impl FilePath {
             bytes if bytes > PATH_BYTES_MAX => Err(PathError::TooLong { bytes }),
             _ => Ok(Self(normal.into_boxed_str())),
         }
-    }
-
-    /// Like [`FilePath::try_new`], for a name that is still raw bytes.
-    ///
-    /// # Errors
-    /// See [`FilePath::try_new`]; also when the bytes are not UTF-8.
-    pub fn try_from_bytes(name: &[u8]) -> Result<Self, PathError> {
-        Self::try_new(std::str::from_utf8(name).map_err(|_| PathError::NotUtf8)?)
     }
 
     /// The normalised name.
@@ -186,7 +175,6 @@ mod tests {
             FilePath::try_new("a\x1b[2J"),
             Err(PathError::Control { code: 0x1b })
         );
-        assert_eq!(FilePath::try_from_bytes(b"a\xff"), Err(PathError::NotUtf8));
     }
 
     #[test]

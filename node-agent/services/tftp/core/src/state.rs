@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::inventory::Inventory;
 
-pub use command::{Command, NewFile, Outcome};
+pub use command::{Command, FileLimits, NewFile, Outcome};
 pub use hash::{ContentHash, ParseHashError};
 pub use session::{NewSession, SessionId, SessionKey, SessionRecord, TransferMode};
 pub use source_record::{CLAIM_FORMAT, SourceChange, SourceRecord};
@@ -37,7 +37,6 @@ pub use trash::{Actor, Trashed};
 
 use crate::path::FilePath;
 use folded::Folded;
-use origin::Origins;
 
 /// The current version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +56,8 @@ pub struct FileVersion {
 pub struct TftpState {
     files: BTreeMap<FilePath, FileVersion>,
     sessions: BTreeMap<SessionId, SessionRecord>,
-    origins: Origins,
+    /// The source of each file that came from one.
+    origins: BTreeMap<FilePath, String>,
     senders: senders::Senders,
     source_records: BTreeMap<String, SourceRecord>,
     trash: trash::Trash,
@@ -199,13 +199,13 @@ impl TftpState {
         self
     }
 
-    fn put(&mut self, at: LogTime, files: Vec<NewFile>, files_max: u32, content_bytes_max: u64) -> Outcome {
+    fn put(&mut self, at: LogTime, files: Vec<NewFile>, limits: FileLimits) -> Outcome {
         let new_paths: BTreeSet<_> = files
             .iter()
             .map(|file| &file.path)
             .filter(|path| !self.files.contains_key(*path))
             .collect();
-        let files_max = usize::try_from(files_max).unwrap_or(usize::MAX);
+        let files_max = usize::try_from(limits.files_max).unwrap_or(usize::MAX);
         if !new_paths.is_empty() && self.files.len() + new_paths.len() > files_max {
             return Outcome::TooManyFiles;
         }
@@ -219,7 +219,7 @@ impl TftpState {
             .values()
             .fold(0_u64, |sum, size| sum.saturating_add(*size));
         let bytes = self.content_bytes.saturating_add(added);
-        if added > 0 && bytes > content_bytes_max {
+        if added > 0 && bytes > limits.content_bytes_max {
             return Outcome::ContentTooLarge { bytes };
         }
         self.files_changed = at.index;
@@ -237,11 +237,11 @@ impl TftpState {
                 self.discard(at, &path, old);
                 self.release(at.index, &old.content, Holder::File);
             }
-            self.origins.forget(&path);
+            self.origins.remove(&path);
             self.senders
                 .set(&path, self.actor.as_ref().and_then(Actor::sender));
         }
-        self.trim_trash(content_bytes_max);
+        self.trim_trash(limits.content_bytes_max);
         Outcome::Put {
             version: at.index,
             modified_unix_ms: self.wall_ms(at.unix_ms),
@@ -254,7 +254,7 @@ impl TftpState {
         };
         self.files_changed = at.index;
         self.discard(at, path, old);
-        self.origins.forget(path);
+        self.origins.remove(path);
         self.senders.set(path, None);
         self.folded.remove(path);
         self.note_change(|| StateChange::Deleted(path.as_str().to_owned()));
@@ -402,11 +402,7 @@ impl State for TftpState {
 
     fn apply(&mut self, at: LogTime, command: Command) -> Outcome {
         match command {
-            Command::Put {
-                files,
-                files_max,
-                content_bytes_max,
-            } => self.put(at, files, files_max, content_bytes_max),
+            Command::Put { files, limits } => self.put(at, files, limits),
             Command::Remove { path } => self.remove(at, &path),
             Command::Open {
                 session,
@@ -432,32 +428,23 @@ impl State for TftpState {
                 }
                 Outcome::Closed
             }
-            Command::PutFrom {
-                source,
-                file,
-                files_max,
-                content_bytes_max,
-            } => self.put_from(at, source, file, files_max, content_bytes_max),
+            Command::PutFrom { source, file, .. } if self.is_of_another(&file.path, &source) => {
+                Outcome::OfAnother
+            }
+            Command::PutFrom { source, file, limits } => {
+                self.change_from(at, &source, (vec![file], &[]), limits)
+            }
             Command::ChangeFrom {
                 source,
                 put,
                 remove,
-                files_max,
-                content_bytes_max,
-            } => self.change_from(at, &source, (put, &remove), (files_max, content_bytes_max)),
+                limits,
+            } => self.change_from(at, &source, (put, &remove), limits),
             Command::RemoveFrom { source, path } => self.remove_from(at, &source, &path),
             Command::PutNew { file, .. } if self.files.contains_key(&file.path) => Outcome::Exists,
-            Command::PutNew {
-                file,
-                files_max,
-                content_bytes_max,
-            } => self.put(at, vec![file], files_max, content_bytes_max),
+            Command::PutNew { file, limits } => self.put(at, vec![file], limits),
             Command::By { actor, command } => self.apply_by(at, actor, *command),
-            Command::Undelete {
-                ids,
-                files_max,
-                content_bytes_max,
-            } => self.undelete(at, &ids, files_max, content_bytes_max),
+            Command::Undelete { ids, limits } => self.undelete(at, &ids, limits),
             Command::Purge { ids } => self.purge(&ids),
             Command::Source { source, change } => self.change_source(at, &source, change),
             Command::Boot(change) => self.change_boot(at, *change),

@@ -26,6 +26,7 @@ mod writer;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,10 +34,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use lru::LruCache;
 use parking_lot::Mutex;
 use tftp_core::state::ContentHash;
 
 use cache::{ChunkCache, ChunkKey};
+use writer::TempContent;
 pub(crate) use writer::WrittenReader;
 pub use writer::{BlobWriter, Sealed};
 
@@ -45,13 +48,13 @@ pub use writer::{BlobWriter, Sealed};
 pub const CHUNK_BYTES: u64 = 256 << 10;
 
 /// Maximum number of file handles kept open between reads. Beyond it, files are reopened on demand.
-const OPEN_FILES_MAX: usize = 64;
+const OPEN_FILES_MAX: NonZeroUsize = NonZeroUsize::new(64).expect("it is not 0");
 
 /// Subdirectory for partial downloads that can be resumed.
 const UNFINISHED: &str = "unfinished";
 
 /// Identifies a blob in the store: content, or its netascii conversion.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum BlobKey {
     /// The content as it was stored.
     Raw(ContentHash),
@@ -121,8 +124,7 @@ struct Inner {
     cache: Mutex<ChunkCache>,
     integrity: integrity::Integrity,
     loading: Mutex<BTreeMap<ChunkKey, Loading>>,
-    /// LRU list of open files; the most recently used is last.
-    open_files: Mutex<Vec<(BlobKey, Arc<File>)>>,
+    open_files: Mutex<LruCache<BlobKey, Arc<File>>>,
     /// Serializes netascii conversions, so that a thousand clients that request one file cause a single conversion.
     deriving: Arc<tokio::sync::Mutex<()>>,
     /// Whether it holds restored content that a majority may still lack.
@@ -154,11 +156,10 @@ impl ContentStore {
     /// When the directory cannot be read or written.
     pub async fn open(dir: PathBuf, cache_bytes_max: u64) -> Result<Self, ContentError> {
         blocking(move || {
-            for dir in [dir.clone(), dir.join("tmp"), dir.join("netascii")] {
+            for dir in [dir.join("tmp"), dir.join("netascii")] {
                 fs::create_dir_all(&dir).map_err(|error| ContentError::io("create", &dir, error))?;
+                empty(&dir, |_| false)?;
             }
-            empty(&dir.join("tmp"))?;
-            empty(&dir.join("netascii"))?;
             let blobs = index(&dir)?;
             let inner = Inner {
                 dir,
@@ -167,7 +168,7 @@ impl ContentStore {
                 cache: Mutex::new(ChunkCache::new(cache_bytes_max)),
                 integrity: integrity::Integrity::default(),
                 loading: Mutex::default(),
-                open_files: Mutex::default(),
+                open_files: Mutex::new(LruCache::new(OPEN_FILES_MAX)),
                 deriving: Arc::default(),
                 is_only_copy: tokio::sync::Mutex::default(),
             };
@@ -231,7 +232,9 @@ impl ContentStore {
     /// # Errors
     /// When the partial file cannot be opened or read.
     pub async fn writer_on(&self, expected: ContentHash, size: u64) -> Result<BlobWriter, ContentError> {
-        BlobWriter::resume(self.clone(), expected, size).await
+        let path = self.unfinished_path(&expected);
+        let partial = blocking(move || TempContent::resume(path, size)).await?;
+        Ok(BlobWriter::new(self.clone(), Some(expected), size, partial))
     }
 
     /// Bytes that [`ContentStore::writer_on`] has written so far. `None` if the content is complete or was never
@@ -249,23 +252,13 @@ impl ContentStore {
     ///
     /// # Errors
     /// When the directory cannot be listed or a file cannot be deleted.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the edge cache's group has the whole content"
-    )]
     pub fn forget_unfinished(&self, is_wanted: impl Fn(&ContentHash) -> bool) -> Result<(), ContentError> {
         let dir = self.inner.dir.join(UNFINISHED);
-        if !dir.exists() {
-            return Ok(());
+        if dir.exists() {
+            empty(&dir, is_wanted)
+        } else {
+            Ok(())
         }
-        for entry in entries(&dir)? {
-            let hash = entry.file_name().to_str().and_then(|name| name.parse().ok());
-            if hash.is_none_or(|hash| !is_wanted(&hash)) {
-                let path = entry.path();
-                fs::remove_file(&path).map_err(|error| ContentError::io("remove", &path, error))?;
-            }
-        }
-        Ok(())
     }
 
     /// Whether the store has this content.
@@ -289,12 +282,7 @@ impl ContentStore {
     /// Lists all stored blobs with their lengths.
     #[must_use]
     pub fn list(&self) -> Vec<(BlobKey, u64)> {
-        self.inner
-            .blobs
-            .lock()
-            .iter()
-            .map(|(key, length)| (*key, *length))
-            .collect()
+        self.inner.blobs.lock().clone().into_iter().collect()
     }
 
     /// Removes a blob; removing content also removes its netascii conversion. A missing blob is not an error. Blocks on
@@ -395,26 +383,11 @@ impl ContentStore {
         .await
     }
 
-    /// Returns a handle to the file that holds the content. May block briefly to open it. The caller must verify
-    /// what it reads, or use [`ContentStore::verified_file`].
-    ///
-    /// # Errors
-    /// When the content is missing, or on an I/O error.
-    pub fn file(&self, hash: &ContentHash) -> Result<Arc<File>, ContentError> {
-        self.open_file(&BlobKey::Raw(*hash))
-    }
-
     /// The free and the total bytes of the store's file system; `None` if it does not tell.
     pub(crate) fn disk_space(&self) -> Option<(u64, u64)> {
         let disk = rustix::fs::statvfs(&self.inner.dir).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         (disk.f_blocks > 0).then(|| (bytes(disk.f_bavail), bytes(disk.f_blocks)))
-    }
-
-    /// Current size of the chunk cache in bytes.
-    #[must_use]
-    pub fn cached_bytes(&self) -> u64 {
-        self.inner.cache.lock().bytes()
     }
 
     fn loading(&self, key: ChunkKey) -> Loading {
@@ -442,22 +415,14 @@ impl ContentStore {
     }
 
     fn open_file(&self, key: &BlobKey) -> Result<Arc<File>, ContentError> {
-        let mut open_files = self.inner.open_files.lock();
-        let file = match open_files.iter().position(|(open, _)| open == key) {
-            Some(index) => open_files.remove(index).1,
-            None => match File::open(self.path(key)) {
-                Ok(file) => Arc::new(file),
-                Err(error) => {
-                    drop(open_files);
-                    return Err(self.read_error(key, error));
-                }
-            },
-        };
-        if open_files.len() >= OPEN_FILES_MAX {
-            open_files.remove(0);
-        }
-        open_files.push((*key, file.clone()));
-        Ok(file)
+        let open = || File::open(self.path(key)).map(Arc::new);
+        let opened = self
+            .inner
+            .open_files
+            .lock()
+            .try_get_or_insert(*key, open)
+            .cloned();
+        opened.map_err(|error| self.read_error(key, error))
     }
 
     /// Adds content to the index after it has been renamed into place.
@@ -468,9 +433,9 @@ impl ContentStore {
     }
 
     fn forget(&self, key: &BlobKey) {
-        self.inner.blobs.lock().remove(key);
-        self.inner.open_files.lock().retain(|(open, _)| open != key);
-        self.inner.cache.lock().forget(key);
+        let length = self.inner.blobs.lock().remove(key);
+        self.inner.open_files.lock().pop(key);
+        self.inner.cache.lock().forget(key, length.unwrap_or_default());
     }
 
     fn path(&self, key: &BlobKey) -> PathBuf {
@@ -526,16 +491,23 @@ where
     }
 }
 
+/// Deletes the files in `dir`, except those that are named by a hash that `is_wanted`.
 #[expect(
     clippy::disallowed_methods,
-    reason = "these directories hold only temporary and derived files"
+    reason = "these directories hold only temporary and derived files, and parts of what an edge cache's group has"
 )]
-fn empty(dir: &Path) -> Result<(), ContentError> {
+fn empty(dir: &Path, is_wanted: impl Fn(&ContentHash) -> bool) -> Result<(), ContentError> {
     for entry in entries(dir)? {
-        let path = entry.path();
-        fs::remove_file(&path).map_err(|error| ContentError::io("remove", &path, error))?;
+        if hash_of(&entry).is_none_or(|hash| !is_wanted(&hash)) {
+            let path = entry.path();
+            fs::remove_file(&path).map_err(|error| ContentError::io("remove", &path, error))?;
+        }
     }
     Ok(())
+}
+
+fn hash_of(entry: &fs::DirEntry) -> Option<ContentHash> {
+    entry.file_name().to_str()?.parse().ok()
 }
 
 /// Indexes the content files in `dir`. Files whose names are not hashes are ignored.
@@ -548,7 +520,7 @@ fn index(dir: &Path) -> Result<BTreeMap<BlobKey, u64>, ContentError> {
         }
         for entry in entries(&shard.path())? {
             let name = entry.file_name();
-            let Some(hash) = name.to_str().and_then(|name| name.parse::<ContentHash>().ok()) else {
+            let Some(hash) = hash_of(&entry) else {
                 continue;
             };
             let path = entry.path();

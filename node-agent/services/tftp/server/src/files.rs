@@ -26,11 +26,11 @@ mod peer;
 mod pins;
 mod quorum;
 mod recent_lists;
-mod rendered;
+
 mod restore;
 mod review;
 mod sharing;
-mod sourced;
+
 #[cfg(test)]
 mod tests;
 mod trash;
@@ -38,14 +38,15 @@ mod trash;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Weak};
 
 use base::error_chain;
 use bytes::Bytes;
+use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
-use replication::{Leadership, ProposeError, Replica};
+use replication::{Leadership, NodeId, ProposeError, Replica};
 use tftp_core::path::FilePath;
 use tftp_core::state::{Actor, Command, ContentHash, FileVersion, NewFile, Outcome, TftpState};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
@@ -55,7 +56,7 @@ use crate::content::{BlobWriter, ContentError, ContentStore, Sealed};
 pub use boot::{BootError, BootReport};
 pub use cache::{Cache, FileCacheOptions, FileCacheStatus, FileUpstream};
 pub use change::{FILES_PER_ENTRY_MAX, StagedChange};
-pub use error::{GetError, PutError, RemoveError};
+pub use error::{GetError, PutError};
 pub use forward::{DeclineKind, Declined};
 pub use group::Group;
 pub use import::{IMPORT_FILES_MAX, Import, ImportError, ImportedFile, Skipped, import};
@@ -67,6 +68,7 @@ use pins::Pins;
 pub use restore::ContentRestorer;
 pub use review::{Accepted, Proposal};
 pub use sharing::Sharing;
+pub use tftp_core::state::FileLimits;
 
 /// Maximum number of files being received concurrently; further puts wait. TFTP uploads have their own limit.
 const RECEIVED_MAX: usize = 64;
@@ -80,43 +82,40 @@ const URGENT_FETCHES_MAX: usize = 8;
 /// Handle to the group's files on this member. Clones share all state.
 pub type Files = FilesOf<Replica<TftpState>>;
 
-/// A template rendered for one client and stored on a quorum.
-pub type RenderedContent = rendered::RenderedContentOf<Replica<TftpState>>;
+/// A template rendered for one client and stored on a quorum. A session references it instead of a file.
+pub type RenderedContent = PinnedContent<Replica<TftpState>>;
+
+/// Why a sender's stream has failed.
+type BodyError = Box<dyn Error + Send + Sync>;
+
+/// The bytes of a file, in chunks.
+pub type ContentStream = BoxStream<'static, Result<Bytes, ContentError>>;
 
 /// An open file of this member's group.
 pub type OpenFile = OpenFileOf<Replica<TftpState>>;
 
-/// Storage limits for all files together.
-#[derive(Debug, Clone, Copy)]
-pub struct FileLimits {
-    /// Maximum number of files in the group.
-    pub files_max: u32,
-    /// Maximum total size of the content on each member's disk, in bytes.
-    pub content_bytes_max: u64,
-}
-
 /// The file service of one member. It is generic over [`Group`] so that tests can run it without Raft; production code
 /// uses [`Files`].
-#[derive(Debug)]
+#[derive(Clone)]
 pub struct FilesOf<G: Group> {
     inner: Arc<Inner<G>>,
 }
 
-#[derive(Debug)]
 struct Inner<G: Group> {
     group: G,
     store: ContentStore,
     limits: watch::Sender<FileLimits>,
     sharing: watch::Sender<Option<Sharing>>,
     ownership: Mutex<owners::Ownership>,
-    reviewer: Mutex<Option<review::Reviewer<G>>>,
+    reviewer: Mutex<Option<review::Review<G>>>,
     /// Set on an edge cache.
     upstream: Mutex<Option<boot::Upstream>>,
     lag: Mutex<lag::Lag>,
     pins: Mutex<Pins>,
     /// Whether the last garbage collection has kept content only for the trash.
     has_trash_on_disk: AtomicBool,
-    flights: Mutex<BTreeMap<ContentHash, Arc<tokio::sync::Mutex<()>>>>,
+    /// A lock for each content that is being fetched.
+    flights: Mutex<BTreeMap<ContentHash, Weak<tokio::sync::Mutex<()>>>>,
     /// The fetches that the leader has asked for.
     holds: Mutex<tokio::task::JoinSet<()>>,
     /// Names the content of each chunk that is sent to a peer.
@@ -150,7 +149,7 @@ const SENDERS_FORMAT: u32 = 16;
 
 /// What a put does when a file of that name exists.
 #[derive(Clone, Copy)]
-enum PutMode<'a> {
+pub enum PutMode<'a> {
     /// Replaces the file.
     Replace,
     /// Replaces the file even if the review objects.
@@ -163,12 +162,13 @@ enum PutMode<'a> {
     Of(&'a str),
 }
 
-/// A received file that is on this member's disk, but not in the log yet.
-struct StagedFile<'a, G: Group> {
-    /// The hash and size of the content.
-    stored: (ContentHash, u64),
+/// Content on this member's disk, which is not collected while this value exists.
+pub struct PinnedContent<G: Group> {
+    /// SHA-256 of the content.
+    pub content: ContentHash,
+    /// Its size in bytes.
+    pub size: u64,
     _pin: Pin<G>,
-    _permit: SemaphorePermit<'a>,
 }
 
 /// Protects content from garbage collection until dropped.
@@ -198,8 +198,17 @@ impl PutMode<'_> {
     }
 }
 
+impl<G: Group> PinnedContent<G> {
+    fn named(&self, path: FilePath) -> NewFile {
+        let Self { content, size, .. } = *self;
+        NewFile { path, content, size }
+    }
+}
+
 impl ExpectedContent {
-    fn size(size: Option<u64>) -> Self {
+    /// Expects only this size, if it is known.
+    #[must_use]
+    pub const fn size(size: Option<u64>) -> Self {
         Self { size, content: None }
     }
 }
@@ -247,76 +256,43 @@ impl<G: Group> FilesOf<G> {
     ///
     /// # Errors
     /// See [`PutError`].
-    pub async fn put<S, E>(
+    pub async fn put(
         &self,
         path: FilePath,
-        bytes: S,
+        bytes: impl Stream<Item = Result<Bytes, impl Into<BodyError>>> + Send,
         declared: Option<u64>,
-    ) -> Result<FileVersion, PutError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send,
-        E: Into<Box<dyn Error + Send + Sync>>,
-    {
-        Ok(self
-            .put_with_warnings(path, bytes, declared, (false, None))
-            .await?
-            .0)
+    ) -> Result<FileVersion, PutError> {
+        let expected = ExpectedContent::size(declared);
+        Ok(self.put_as(path, bytes, expected, PutMode::Replace).await?.0)
     }
 
-    /// Like [`Self::put`], but stores nothing unless the content has this hash.
+    /// Like [`Self::put`], for any author. Also returns the warnings of the review.
     ///
     /// # Errors
     /// See [`PutError`].
-    pub async fn put_verified<S, E>(
+    pub async fn put_as(
         &self,
         path: FilePath,
-        bytes: S,
-        hash: ContentHash,
-    ) -> Result<(), PutError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send,
-        E: Into<Box<dyn Error + Send + Sync>>,
-    {
-        let expected = ExpectedContent {
-            size: None,
-            content: Some(hash),
-        };
-        self.put_with_mode(path, bytes, expected, PutMode::Replace)
-            .await
-            .map(drop)
-    }
-
-    async fn put_with_mode<S, E>(
-        &self,
-        path: FilePath,
-        bytes: S,
+        bytes: impl Stream<Item = Result<Bytes, impl Into<BodyError>>> + Send,
         promised: ExpectedContent,
         mode: PutMode<'_>,
-    ) -> Result<(FileVersion, Vec<String>), PutError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send,
-        E: Into<Box<dyn Error + Send + Sync>>,
-    {
+    ) -> Result<(FileVersion, Vec<String>), PutError> {
         self.check_leads()?;
         self.inner.group.expect_commit();
-        let staged = self.stage(&path, bytes, promised, mode).await?;
-        self.commit_file(path, staged.stored, mode).await
+        let (staged, _permit) = self.stage(&path, bytes, promised, mode).await?;
+        self.commit_file(staged.named(path), mode).await
     }
 
-    /// Receives a file onto this member's disk. The returned value pins the content.
-    async fn stage<S, E>(
+    /// Receives a file onto this member's disk. Also returns its slot among the [`PUTS_MAX`].
+    async fn stage(
         &self,
         path: &FilePath,
-        bytes: S,
+        bytes: impl Stream<Item = Result<Bytes, impl Into<BodyError>>> + Send,
         promised: ExpectedContent,
         mode: PutMode<'_>,
-    ) -> Result<StagedFile<'_, G>, PutError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send,
-        E: Into<Box<dyn Error + Send + Sync>>,
-    {
+    ) -> Result<(PinnedContent<G>, Option<SemaphorePermit<'_>>), PutError> {
         let sealed = {
-            let _permit = self.acquire(&self.inner.received).await?;
+            let _permit = self.inner.received.acquire().await;
             self.check_name(path, mode)?;
             self.receive(path, bytes, promised.size).await?
         };
@@ -326,100 +302,103 @@ impl<G: Group> FilesOf<G> {
             let found = sealed.hash();
             return Err(PutError::HashDiffers { expected, found });
         }
-        let permit = self.acquire(&self.inner.puts).await?;
+        let permit = self.inner.puts.acquire().await.ok();
+        let staged = self.store_pinned(sealed).await;
+        Ok((staged.map_err(|error| self.not_stored(error))?, permit))
+    }
+
+    async fn store_pinned(&self, sealed: Sealed) -> Result<PinnedContent<G>, ContentError> {
         // Pin before the rename: afterwards the garbage collector could find the content unreferenced and delete it.
-        let pin = self.pin(sealed.hash());
-        let stored = sealed.commit().await.map_err(|error| self.not_stored(error))?;
-        Ok(StagedFile {
-            stored,
-            _pin: pin,
-            _permit: permit,
-        })
+        let _pin = self.pin(sealed.hash());
+        let (content, size) = sealed.commit().await?;
+        Ok(PinnedContent { content, size, _pin })
+    }
+
+    /// Stores a rendered template on a majority of the voters. Leader only.
+    ///
+    /// # Errors
+    /// On a disk error, or when no majority stores the content in time.
+    pub async fn store_rendered(&self, bytes: Bytes) -> Result<PinnedContent<G>, PutError> {
+        let _permit = self.inner.puts.acquire().await;
+        let stored = async {
+            let mut writer = self.inner.store.writer(bytes.len() as u64).await?;
+            writer.write(bytes).await?;
+            self.store_pinned(writer.seal().await?).await
+        };
+        let stored = stored.await.map_err(|error| self.not_stored(error))?;
+        self.replicate(stored.content, stored.size).await?;
+        Ok(stored)
     }
 
     /// Replicates local content to a quorum and commits the file to the log. The caller must keep the content pinned.
     /// Also returns the warnings of the review.
     async fn commit_file(
         &self,
-        path: FilePath,
-        (content, size): (ContentHash, u64),
+        file: NewFile,
         mode: PutMode<'_>,
     ) -> Result<(FileVersion, Vec<String>), PutError> {
-        self.check_owner(&path, mode)?;
-        let file = NewFile { path, content, size };
+        self.check_owner(&file.path, mode)?;
+        let NewFile { content, size, .. } = file;
         let accepted = self.review(std::slice::from_ref(&file), &[], mode).await?;
         self.replicate(content, size).await?;
-        let FileLimits {
-            files_max,
-            content_bytes_max,
-        } = self.limits();
+        let limits = self.limits();
         let command = match mode {
             PutMode::Replace | PutMode::Force | PutMode::Upload(_) => Command::Put {
                 files: vec![file],
-                files_max,
-                content_bytes_max,
+                limits,
             },
-            PutMode::New(_) => Command::PutNew {
-                file,
-                files_max,
-                content_bytes_max,
-            },
+            PutMode::New(_) => Command::PutNew { file, limits },
             PutMode::Of(source) => Command::PutFrom {
                 source: source.to_owned(),
                 file,
-                files_max,
-                content_bytes_max,
+                limits,
             },
         };
-        match self
-            .propose_by(mode.actor(self.inner.group.format()), command)
-            .await
-            .map_err(PutError::Propose)?
-        {
+        let actor = mode.actor(self.inner.group.format());
+        let (version, modified_unix_ms) = self.propose_put(actor, command).await?;
+        let stored = FileVersion {
+            content,
+            size,
+            version,
+            modified_unix_ms,
+        };
+        Ok((stored, accepted.warnings))
+    }
+
+    /// Proposes a command that stores files. Returns their version and modification time.
+    async fn propose_put(&self, actor: Actor, command: Command) -> Result<(u64, u64), PutError> {
+        let files_max = self.limits().files_max;
+        match self.propose_by(actor, command).await.map_err(PutError::Propose)? {
             Outcome::Put {
                 version,
                 modified_unix_ms,
-            } => {
-                let stored = FileVersion {
-                    content,
-                    size,
-                    version,
-                    modified_unix_ms,
-                };
-                Ok((stored, accepted.warnings))
-            }
+            } => Ok((version, modified_unix_ms)),
             Outcome::TooManyFiles => Err(PutError::TooManyFiles { files_max }),
             Outcome::OfAnother => Err(PutError::OfAnother),
             Outcome::Exists => Err(PutError::Exists),
+            // A version in the trash was purged meanwhile. This error makes the client retry, which leaves it out.
+            Outcome::NotFound => Err(PutError::Propose(ProposeError::OutcomeUnknown)),
             _ => Err(self.too_large()),
         }
     }
 
-    /// Moves a file to the trash. Leader only. Running downloads of the file continue.
+    /// Moves a file to the trash, and returns whether there was one. A source removes only its own files. Leader only.
+    /// Running downloads of the file continue.
     ///
     /// # Errors
-    /// See [`RemoveError`].
-    pub async fn remove(&self, path: FilePath) -> Result<(), RemoveError> {
-        let command = Command::Remove { path: path.clone() };
-        match self
-            .propose_by(Actor::Admin, command)
-            .await
-            .map_err(RemoveError::Propose)?
-        {
-            Outcome::NotFound => Err(RemoveError::NotFound(path)),
-            _ => Ok(()),
-        }
+    /// See [`ProposeError`].
+    pub async fn remove(&self, path: FilePath, actor: Actor) -> Result<bool, ProposeError> {
+        let command = match actor.clone() {
+            Actor::Source(source) | Actor::DroppedSource(source) => Command::RemoveFrom { source, path },
+            _ => Command::Remove { path },
+        };
+        Ok(self.propose_by(actor, command).await? == Outcome::Removed)
     }
 
     /// Lists all files in this member's state, sorted by path.
     #[must_use]
     pub fn list(&self) -> Vec<(FilePath, FileVersion)> {
-        self.inner.group.local(|state| {
-            state
-                .files()
-                .map(|(path, version)| (path.clone(), *version))
-                .collect()
-        })
+        self.local(|state| Vec::from_iter(state.files().map(|(path, version)| (path.clone(), *version))))
     }
 
     /// Streams a file, first fetching its content if this member lacks it. Works on any member. The stream is
@@ -427,37 +406,19 @@ impl<G: Group> FilesOf<G> {
     ///
     /// # Errors
     /// When the file does not exist, or no reachable member has its content.
-    pub async fn get(
-        &self,
-        path: &FilePath,
-    ) -> Result<
-        (
-            FileVersion,
-            impl Stream<Item = Result<Bytes, ContentError>> + Send + 'static + use<G>,
-        ),
-        GetError,
-    > {
+    pub async fn get(&self, path: &FilePath) -> Result<(FileVersion, ContentStream), GetError> {
         let OpenFileOf { version, pin } = self.open(path).await?;
-        Ok((version, pin.stream(version.size)))
+        Ok((version, pin.stream(0..version.size, true)))
     }
 
     /// Streams content by hash, first fetching it if this member lacks it. Works on any member. Also returns the size.
     ///
     /// # Errors
     /// When no reachable member has the content.
-    pub async fn content(
-        &self,
-        hash: ContentHash,
-    ) -> Result<
-        (
-            u64,
-            impl Stream<Item = Result<Bytes, ContentError>> + Send + 'static + use<G>,
-        ),
-        FetchError,
-    > {
+    pub async fn content(&self, hash: ContentHash) -> Result<(u64, ContentStream), FetchError> {
         let pin = self.pin(hash);
         let size = self.ensure(hash).await?;
-        Ok((size, pin.stream(size)))
+        Ok((size, pin.stream(0..size, true)))
     }
 
     /// Ensures that the content is on this member's disk and returns its size. The fetch does not queue behind
@@ -466,7 +427,7 @@ impl<G: Group> FilesOf<G> {
     /// # Errors
     /// When the content is missing and no peer sends it.
     pub async fn ensure(&self, content: ContentHash) -> Result<u64, FetchError> {
-        let size = self.inner.group.local(|state| state.content_size(&content));
+        let size = self.local(|state| state.content_size(&content));
         let unavailable = || FetchError::Unavailable {
             content,
             attempts: Vec::new(),
@@ -476,14 +437,9 @@ impl<G: Group> FilesOf<G> {
         {
             return Ok(here);
         }
-        let _permit = self.inner.urgent.acquire().await.map_err(|_| unavailable())?;
+        let _permit = self.inner.urgent.acquire().await;
         self.obtain(content, size, None).await?;
         self.inner.store.size(&content).ok_or_else(unavailable)
-    }
-
-    async fn acquire<'a>(&self, permits: &'a Semaphore) -> Result<SemaphorePermit<'a>, PutError> {
-        let permit = permits.acquire().await;
-        permit.map_err(|_| PutError::Propose(ProposeError::Stopping))
     }
 
     /// Fails early, before any data is transferred, if the state machine would reject the put. The check is repeated
@@ -491,7 +447,7 @@ impl<G: Group> FilesOf<G> {
     fn check_name(&self, path: &FilePath, mode: PutMode<'_>) -> Result<(), PutError> {
         self.check_owner(path, mode)?;
         let files_max = self.limits().files_max;
-        self.inner.group.local(|state| {
+        self.local(|state| {
             let is_full = || state.files().len() >= usize::try_from(files_max).unwrap_or(usize::MAX);
             match (mode, state.lookup(path)) {
                 (PutMode::New(_), Some(_)) => Err(PutError::Exists),
@@ -521,6 +477,15 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
+    /// The leader that this member knows of, which may be itself.
+    fn leader(&self) -> Option<NodeId> {
+        let role = *self.inner.group.leadership().borrow();
+        match role {
+            Leadership::Leader { .. } => Some(self.inner.group.id()),
+            Leadership::Follower { leader } => leader,
+        }
+    }
+
     fn limits(&self) -> FileLimits {
         *self.inner.limits.borrow()
     }
@@ -532,14 +497,14 @@ impl<G: Group> FilesOf<G> {
 
     /// Bytes still available for new content.
     fn free(&self) -> u64 {
-        let used = self.inner.group.local(TftpState::content_bytes);
+        let used = self.local(TftpState::content_bytes);
         self.limits().content_bytes_max.saturating_sub(used)
     }
 
     /// The maximum size of a file that can be put at `path`.
     fn room_for(&self, path: &FilePath) -> u64 {
         // Putting an unchanged file again needs no extra space, so it must succeed even when the store is full.
-        let current = self.inner.group.local(|state| state.lookup(path));
+        let current = self.local(|state| state.lookup(path));
         self.free().max(current.map_or(0, |version| version.size))
     }
 
@@ -562,16 +527,12 @@ impl<G: Group> FilesOf<G> {
     }
 
     /// Streams a file to this member's disk, and aborts as soon as it exceeds the available space.
-    async fn receive<S, E>(
+    async fn receive(
         &self,
         path: &FilePath,
-        bytes: S,
+        bytes: impl Stream<Item = Result<Bytes, impl Into<BodyError>>> + Send,
         declared: Option<u64>,
-    ) -> Result<Sealed, PutError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send,
-        E: Into<Box<dyn Error + Send + Sync>>,
-    {
+    ) -> Result<Sealed, PutError> {
         let bytes_max = self.room_for(path);
         if declared.is_some_and(|declared| declared > bytes_max) {
             return Err(self.too_large());
@@ -580,7 +541,7 @@ impl<G: Group> FilesOf<G> {
         let store = &self.inner.store;
         let writer = match declared {
             Some(size) => {
-                let current = self.inner.group.local(|state| state.lookup(path));
+                let current = self.local(|state| state.lookup(path));
                 let likely = current.map(|version| version.content);
                 store.writer_again(bytes_max, size, likely).await
             }
@@ -607,14 +568,6 @@ impl<G: Group> FilesOf<G> {
         Pin {
             inner: Arc::clone(&self.inner),
             hash,
-        }
-    }
-}
-
-impl<G: Group> Clone for FilesOf<G> {
-    fn clone(&self) -> Self {
-        Self {
-            inner: Arc::clone(&self.inner),
         }
     }
 }

@@ -21,10 +21,9 @@ use std::time::{Duration, SystemTime};
 use base::error_chain;
 use bytes::{Buf, Bytes, BytesMut};
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use net::front::{Certificate, ConnectionLimit, Connections, Listener, Port, Serve};
 use replication::{Replica, ServeError, Shutdown};
-use sha2::{Digest as _, Sha256};
 use tftp_core::path::FilePath;
 use tftp_core::state::{ContentHash, FileVersion, TftpState};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Interest};
@@ -123,7 +122,7 @@ impl HttpServer {
         self.caught_up().await;
         match self.replica.await_rules().await {
             Ok(_) => Ok(self.controls.settings()),
-            Err(why) => Err(HttpResponse::text(Status::Unavailable, &why.to_string())),
+            Err(why) => Err(HttpResponse::text(Status::SERVICE_UNAVAILABLE, &why.to_string())),
         }
     }
 
@@ -136,15 +135,7 @@ impl HttpServer {
             let tls = self.options.tls.as_ref();
             let certificate = tls.map(|(chain, key)| Certificate::open(chain, key, &["http/1.1"]));
             let certificate = certificate.transpose().map_err(ServeError)?;
-            let following = certificate
-                .as_ref()
-                .map(|certificate| certificate.follow(log_change));
-            let following = async {
-                match following {
-                    Some(following) => following.await,
-                    None => std::future::pending().await,
-                }
-            };
+            let following = OptionFuture::from(certificate.as_ref().map(|own| own.follow(log_change)));
             let port = Port::tcp(Self::PORT, self.options.listen, self.replica.health());
             let mut settings = self.controls.settings.clone();
             let limit = ConnectionLimit::new(settings.borrow_and_update().http_connections_max(), 0);
@@ -154,14 +145,8 @@ impl HttpServer {
                 }
                 std::future::pending().await
             };
-            let needs_tls = self
-                .controls
-                .settings
-                .borrow()
-                .declared
-                .http
-                .iter()
-                .all(|http| http.passwords_need_tls);
+            let http = self.controls.settings().declared.http.clone();
+            let needs_tls = http.is_none_or(|http| http.passwords_need_tls);
             let web = Arc::new(self);
             let handler = ConnectionHandler {
                 refuses_passwords: needs_tls && certificate.is_none(),
@@ -180,7 +165,7 @@ impl HttpServer {
             };
             tokio::select! {
                 () = accepting => {}
-                () = following => {}
+                Some(()) = following => {}
                 () = resize => {}
                 () = until.requested() => {}
             }
@@ -189,51 +174,34 @@ impl HttpServer {
         })
     }
 
-    /// Handles any request but `PUT`. Returns the response and the source of its body. The templates that have
-    /// `declined` the request count as missing.
-    async fn respond(
-        &self,
-        request: &Request,
-        client: IpAddr,
-        declined: &[FilePath],
-    ) -> (HttpResponse, Option<BodySource>) {
+    /// Handles any request but `PUT`. The templates that have `declined` the request count as missing.
+    async fn respond(&self, request: &Request, client: IpAddr, declined: &[FilePath]) -> Found {
         if request.method == Method::Other {
-            return (
-                HttpResponse::not_allowed(!self.controls.settings().uploads.rules.is_empty()),
-                None,
-            );
+            let takes_uploads = !self.controls.settings().uploads.rules.is_empty();
+            return Err(HttpResponse::not_allowed(takes_uploads));
         }
         if let Some(written) = self.files.await_written(&request.name) {
             written.await;
         }
-        let naming = match self.settings().await {
-            Ok(settings) => settings.naming.clone(),
-            Err(response) => return (response, None),
-        };
-        let named = match self.look_up(&naming, request, client, declined) {
-            Ok(named) => named,
-            Err(response) => return (response, None),
-        };
-        let path = match named {
+        let naming = self.settings().await?.naming.clone();
+        let path = match self.look_up(&naming, request, client, declined)? {
             Resolution::File(path, terms) if terms.tables.is_some() || terms.generated.is_some() => {
                 return self.render((request, client), (path, terms), declined).await;
             }
             Resolution::File(path, _) => path,
             Resolution::Refused => {
-                return (
-                    HttpResponse::text(Status::Forbidden, "access to this file is denied"),
-                    None,
-                );
+                let text = "access to this file is denied";
+                return Err(HttpResponse::text(Status::FORBIDDEN, text));
             }
             Resolution::Missing(path) => return self.missing(request, client, path.as_ref()),
         };
         let is_upload = self.controls.settings().uploads.covers(&path);
         let media = Media::of([path.as_str(), &request.name], is_upload);
         match self.files.open(&path).await {
-            Ok(file) => (
+            Ok(file) => Ok((
                 request.respond(&file.version, media),
-                Some(BodySource::File(file, path)),
-            ),
+                BodySource::File(file, path),
+            )),
             Err(GetError::NotFound(path)) => self.missing(request, client, Some(&path)),
             Err(error @ GetError::Fetch(_)) => {
                 warn!(
@@ -242,36 +210,27 @@ impl HttpServer {
                     "a file's content cannot be read; the HTTP client is told to try again later"
                 );
                 let text = "the file cannot be read now: try again later";
-                (HttpResponse::text(Status::Unavailable, text), None)
+                Err(HttpResponse::text(Status::SERVICE_UNAVAILABLE, text))
             }
         }
     }
 
     /// Builds the response for a name that matches no file: a directory listing, a cache miss, or 404.
-    fn missing(
-        &self,
-        request: &Request,
-        client: IpAddr,
-        path: Option<&FilePath>,
-    ) -> (HttpResponse, Option<BodySource>) {
+    fn missing(&self, request: &Request, client: IpAddr, path: Option<&FilePath>) -> Found {
         if let Some(listed) = self.list(request, client, path) {
             return listed;
         }
-        let why = self
-            .absent
-            .as_ref()
-            .zip(path)
-            .and_then(|(absent, path)| absent(path));
-        match why {
-            Some(why) => (HttpResponse::text(Status::Unavailable, &why), None),
-            None => {
-                let invalid = tftp_core::path::why_invalid(&request.name).filter(|_| request.name != "/");
-                let text = invalid.as_deref().unwrap_or("there is no such file");
-                (HttpResponse::text(Status::NotFound, text), None)
-            }
+        if let Some(why) = path.and_then(|path| self.absent.as_ref()?(path)) {
+            return Err(HttpResponse::text(Status::SERVICE_UNAVAILABLE, &why));
         }
+        let invalid = tftp_core::path::why_invalid(&request.name).filter(|_| request.name != "/");
+        let text = invalid.as_deref().unwrap_or("there is no such file");
+        Err(HttpResponse::text(Status::NOT_FOUND, text))
     }
 }
+
+/// A response with the source of its body, or one that refuses or redirects the request.
+type Found = Result<(HttpResponse, BodySource), HttpResponse>;
 
 /// Where the body of a response comes from.
 enum BodySource {
@@ -284,7 +243,7 @@ enum BodySource {
 fn version_of(bytes: &Bytes) -> FileVersion {
     let now = now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     FileVersion {
-        content: ContentHash(Sha256::digest(bytes).into()),
+        content: ContentHash::of(bytes),
         size: bytes.len() as u64,
         version: 0,
         modified_unix_ms: u64::try_from(now.as_millis()).unwrap_or(u64::MAX),
@@ -322,17 +281,17 @@ struct ConnectionHandler {
 /// A client connection, plain or TLS.
 trait HttpStream: AsyncRead + AsyncWrite + Unpin + Send {
     /// The underlying socket, if it is unencrypted and can therefore be used with `sendfile`.
-    fn socket(&self) -> Option<&TcpStream>;
+    fn socket(&mut self) -> Option<&mut TcpStream>;
 }
 
 impl HttpStream for TcpStream {
-    fn socket(&self) -> Option<&TcpStream> {
+    fn socket(&mut self) -> Option<&mut TcpStream> {
         Some(self)
     }
 }
 
 impl HttpStream for TlsStream<TcpStream> {
-    fn socket(&self) -> Option<&TcpStream> {
+    fn socket(&mut self) -> Option<&mut TcpStream> {
         None
     }
 }
@@ -401,11 +360,8 @@ impl ConnectionHandler {
                     .web
                     .settings()
                     .await
-                    .map_or(Status::Unavailable, |_| Status::Ok);
-                let head = format!(
-                    "HTTP/1.1 {} \r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
-                    status.code()
-                );
+                    .map_or_else(|refusal| refusal.status, |_| Status::OK);
+                let head = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
                 connection.write_all(head.as_bytes()).await?;
                 return close_lingering(connection).await;
             }
@@ -414,21 +370,23 @@ impl ConnectionHandler {
             let (mut response, file, is_read) = if is_full {
                 let text =
                     "this member has reached its connection limit (http.connectionsMax): try another member";
-                (HttpResponse::text(Status::Unavailable, text), None, false)
+                (HttpResponse::text(Status::SERVICE_UNAVAILABLE, text), None, false)
             } else if request.method == Method::Put {
                 let taking = self.web.take(&mut connection, &mut bytes, &request, client.ip());
                 let (response, is_read) = taking.await?;
                 (response, None, is_read)
             } else {
-                let (response, file) = self.web.respond(&request, client.ip(), &[]).await;
-                (response, file, !request.has_body())
+                match self.web.respond(&request, client.ip(), &[]).await {
+                    Ok((response, file)) => (response, Some(file), !request.has_body()),
+                    Err(response) => (response, None, !request.has_body()),
+                }
             };
             // A challenge would make the client send its password.
-            if refuses_password && response.status == Status::Unauthorized {
+            if refuses_password && response.status == Status::UNAUTHORIZED {
                 let why = "this file needs a password, which needs HTTPS: set http.tls, or http.passwordsNeedTls to false";
-                response = HttpResponse::text(Status::Forbidden, why);
+                response = HttpResponse::text(Status::FORBIDDEN, why);
             }
-            if let (Status::Unauthorized, Some(sent)) = (response.status, &request.credentials) {
+            if let (Status::UNAUTHORIZED, Some(sent)) = (response.status, &request.credentials) {
                 base::audit::failed_login(&sent.user, &client.ip().to_canonical().to_string());
             }
             request.keeps_alive &= is_read && !self.until.is_requested();
@@ -527,22 +485,13 @@ async fn send_file(
     range: Range<u64>,
     sent: &mut u64,
 ) -> io::Result<()> {
-    let Range {
-        start: mut offset,
-        end,
-    } = range;
+    let (mut offset, end) = (range.start, range.end);
     let mut waiting = head;
     // Small files are sent from memory, in the same write as the response head.
-    if let Some(socket) = connection.socket().filter(|_| end - offset > CHUNK_BYTES) {
-        let mut rest = waiting.as_slice();
-        while !rest.is_empty() {
-            socket.writable().await?;
-            match socket.try_write(rest) {
-                Ok(written) => rest = &rest[written..],
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
-            }
-        }
+    if end - offset > CHUNK_BYTES
+        && let Some(socket) = connection.socket()
+    {
+        socket.write_all(&waiting).await?;
         while offset < end {
             let part = offset..end.min((offset + 1).next_multiple_of(SEND_BYTES_MAX));
             let verified = file.verified_file(part.clone()).await.map_err(io::Error::other)?;
@@ -579,16 +528,11 @@ async fn sendfile_range(
 ) -> io::Result<()> {
     let mut offset = range.start;
     while offset < range.end {
-        socket.writable().await?;
         let count = usize::try_from(range.end - offset).unwrap_or(usize::MAX);
-        let written = socket.try_io(Interest::WRITABLE, || {
-            rustix::fs::sendfile(socket, file, Some(&mut offset), count).map_err(io::Error::from)
-        });
-        match written {
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(written) => *sent += written as u64,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
+        let send = || Ok(rustix::fs::sendfile(socket, file, Some(&mut offset), count)?);
+        match socket.async_io(Interest::WRITABLE, send).await? {
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            written => *sent += written as u64,
         }
     }
     Ok(())

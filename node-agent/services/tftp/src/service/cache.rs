@@ -18,7 +18,7 @@ use tftp_server::requests::ExplainCacheMiss;
 use super::Started;
 
 /// The edge cache of the TFTP service's files.
-type Cache = tftp_server::files::Cache<Replica<TftpState>, UpstreamLink>;
+type Cache = Arc<tftp_server::files::Cache<Replica<TftpState>, UpstreamLink>>;
 
 /// Sets this process up as an edge cache of the upstream group configured in `terms`.
 pub(super) async fn follow(
@@ -43,7 +43,8 @@ pub(super) async fn follow(
         bytes_max: terms.budget,
         rate_max: terms.rate,
     };
-    Ok((Cache::new(files.clone(), line.clone(), near, terms), line))
+    let cache = tftp_server::files::Cache::new(files.clone(), line.clone(), near, terms);
+    Ok((Arc::new(cache), line))
 }
 
 /// Returns the callback that explains cache misses to clients.

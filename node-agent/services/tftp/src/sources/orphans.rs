@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use operator_api::config::LOCAL_ROOT;
 use replication::ProposeError;
-use tftp_core::state::{Command, SourceChange};
+use tftp_core::state::{Actor, Command, SourceChange};
 
 use super::Sources;
 
@@ -89,7 +89,8 @@ impl Sources {
             Vec::from_iter(own.map(|(path, ..)| path.clone()))
         });
         for path in paths {
-            self.files.remove_orphan(source, path.clone()).await?;
+            let actor = Actor::DroppedSource(source.to_owned());
+            self.files.remove(path.clone(), actor).await?;
             tracing::info!(
                 source,
                 path = path.as_str(),

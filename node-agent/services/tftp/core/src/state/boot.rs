@@ -62,7 +62,7 @@ impl StoredFiles for TftpState {
     }
 
     fn is_sourced(&self, path: &str) -> bool {
-        self.origins.0.contains_key(path)
+        self.origins.contains_key(path)
     }
 
     fn below(&self, prefix: &str) -> Vec<String> {

@@ -13,10 +13,8 @@ pub enum Command {
     Put {
         /// The files to store. If two have the same path, the last one wins.
         files: Vec<NewFile>,
-        /// Maximum number of files in the group.
-        files_max: u32,
-        /// Maximum total size of all content, in bytes.
-        content_bytes_max: u64,
+        /// The limits that the files must fit into.
+        limits: FileLimits,
     },
     /// Removes a file.
     Remove {
@@ -49,10 +47,8 @@ pub enum Command {
         source: String,
         /// The file to create or replace.
         file: NewFile,
-        /// Maximum number of files in the group.
-        files_max: u32,
-        /// Maximum total size of all content, in bytes.
-        content_bytes_max: u64,
+        /// The limits that the files must fit into.
+        limits: FileLimits,
     },
     /// Removes a file if it was imported from this source (a synced directory or URL).
     RemoveFrom {
@@ -65,10 +61,8 @@ pub enum Command {
     PutNew {
         /// The file to create.
         file: NewFile,
-        /// Maximum number of files in the group.
-        files_max: u32,
-        /// Maximum total size of all content, in bytes.
-        content_bytes_max: u64,
+        /// The limits that the files must fit into.
+        limits: FileLimits,
     },
     /// Opens a download session for a template that was rendered for this client. Unlike with [`Command::Open`], no
     /// file needs to reference the content. A quorum must already store the content.
@@ -91,10 +85,8 @@ pub enum Command {
         put: Vec<NewFile>,
         /// The files to remove.
         remove: Vec<FilePath>,
-        /// Maximum number of files in the group.
-        files_max: u32,
-        /// Maximum total size of all content, in bytes.
-        content_bytes_max: u64,
+        /// The limits that the files must fit into.
+        limits: FileLimits,
     },
     /// Applies a command, and moves the files that it removes or overwrites to the trash. This and the following
     /// variants need log format 7.
@@ -108,10 +100,8 @@ pub enum Command {
     Undelete {
         /// The IDs of the versions.
         ids: Vec<u64>,
-        /// Maximum number of files in the group.
-        files_max: u32,
-        /// Maximum total size of all content, in bytes.
-        content_bytes_max: u64,
+        /// The limits that the files must fit into.
+        limits: FileLimits,
     },
     /// Removes versions from the trash. Unknown ones are ignored.
     Purge {
@@ -127,6 +117,15 @@ pub enum Command {
     },
     /// Changes devices or profiles, and removes the files that this makes obsolete. It needs log format 11.
     Boot(Box<Change>),
+}
+
+/// Storage limits for all files together. They are part of commands, so the layout is fixed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileLimits {
+    /// Maximum number of files in the group.
+    pub files_max: u32,
+    /// Maximum total size of the content on each member's disk, in bytes.
+    pub content_bytes_max: u64,
 }
 
 /// The metadata of a file to be stored.

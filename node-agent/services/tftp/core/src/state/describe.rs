@@ -2,58 +2,40 @@
 
 use replication::EntrySummary;
 
-use super::{Command, NewFile};
+use super::{Command, NewSession};
 use crate::inventory::Change;
 
 pub(super) fn describe(command: &Command) -> EntrySummary {
+    let one = |what, subject: String| EntrySummary::of([(what, Some(subject))]);
+    let many = |what, count| EntrySummary::of(std::iter::repeat_n((what, None::<&str>), count));
+    let download = |session: &NewSession| format!("{} to {}", session.path, session.key.peer());
+    let (imported, removed) = ("file imported from a source", "file removed from its source");
     match command {
         Command::Put { files, .. } => {
             EntrySummary::of(files.iter().map(|file| ("file stored", Some(&file.path))))
         }
-        Command::PutNew {
-            file: NewFile { path, .. },
-            ..
-        } => EntrySummary::of([("file uploaded", Some(path))]),
-        Command::PutFrom { source, file, .. } => EntrySummary::of([(
-            "file imported from a source",
-            Some(format!("{} from {source}", file.path)),
-        )]),
+        Command::PutNew { file, .. } => one("file uploaded", file.path.to_string()),
+        Command::PutFrom { source, file, .. } => one(imported, format!("{} from {source}", file.path)),
         Command::ChangeFrom {
             source, put, remove, ..
         } => {
-            let put = put.iter().map(|file| ("file imported from a source", &file.path));
-            let remove = remove.iter().map(|path| ("file removed from its source", path));
-            let changes = put.chain(remove);
+            let put = put.iter().map(|file| (imported, &file.path));
+            let changes = put.chain(remove.iter().map(|path| (removed, path)));
             EntrySummary::of(changes.map(|(what, path)| (what, Some(format!("{path} from {source}")))))
         }
         Command::By { command, .. } => describe(command),
-        Command::Undelete { ids, .. } => {
-            EntrySummary::of(ids.iter().map(|_| ("file undeleted", None::<&str>)))
+        Command::Undelete { ids, .. } => many("file undeleted", ids.len()),
+        Command::Purge { ids } => many("file purged from the trash", ids.len()),
+        Command::Source { source, .. } => one("state of a source recorded", source.clone()),
+        Command::Boot(change) => many(describe_boot(change), 1),
+        Command::Remove { path } => one("file removed", path.to_string()),
+        Command::RemoveFrom { source, path } => one(removed, format!("{path} from {source}")),
+        Command::Open { session, .. } => one("download started", download(session)),
+        Command::OpenMade { session, .. } => {
+            one("download of a rendered template started", download(session))
         }
-        Command::Purge { ids } => {
-            EntrySummary::of(ids.iter().map(|_| ("file purged from the trash", None::<&str>)))
-        }
-        Command::Source { source, .. } => EntrySummary::of([("state of a source recorded", Some(source))]),
-        Command::Boot(change) => EntrySummary::of([(describe_boot(change), None::<&str>)]),
-        Command::Remove { path } => EntrySummary::of([("file removed", Some(path))]),
-        Command::RemoveFrom { source, path } => EntrySummary::of([(
-            "file removed from its source",
-            Some(format!("{path} from {source}")),
-        )]),
-        Command::Open { session, .. } => EntrySummary::of([(
-            "download started",
-            Some(format!("{} to {}", session.path, session.key.peer())),
-        )]),
-        Command::OpenMade { session, .. } => EntrySummary::of([(
-            "download of a rendered template started",
-            Some(format!("{} to {}", session.path, session.key.peer())),
-        )]),
-        Command::Checkpoint { positions } => {
-            EntrySummary::of(positions.iter().map(|_| ("download checkpoint", None::<&str>)))
-        }
-        Command::Close { sessions } => {
-            EntrySummary::of(sessions.iter().map(|_| ("download ended", None::<&str>)))
-        }
+        Command::Checkpoint { positions } => many("download checkpoint", positions.len()),
+        Command::Close { sessions } => many("download ended", sessions.len()),
     }
 }
 

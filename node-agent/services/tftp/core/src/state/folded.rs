@@ -67,8 +67,10 @@ mod tests {
                 content: ContentHash([1; 32]),
                 size: 1,
             },
-            files_max: 9,
-            content_bytes_max: 9,
+            limits: crate::state::FileLimits {
+                files_max: 9,
+                content_bytes_max: 9,
+            },
         };
         let remove = |name| Command::Remove { path: path(name) };
         for (command, found) in [

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use replication::RestoreError;
 use serde::{Deserialize, Serialize};
 
-use super::origin::Origins;
-use super::{ContentHash, FileVersion, Holder, SessionRecord, TftpState};
+use super::{ContentHash, FileVersion, Holder, NewSession, SessionRecord, TftpState};
 use crate::inventory::Inventory;
 use crate::path::FilePath;
 
@@ -40,29 +39,13 @@ struct Snapshot {
 
 impl TftpState {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut bytes = self.encode_files();
-        if !self.senders.is_empty() {
-            prepend(&mut bytes, SNAPSHOT_VERSION_SENDERS, &self.senders);
-        }
-        let installations = self.inventory.installations();
+        let (mut bytes, installations) = (Vec::new(), self.inventory.installations());
         if !installations.is_empty() {
-            prepend(&mut bytes, SNAPSHOT_VERSION_INSTALLATIONS, &installations);
+            append(&mut bytes, &(SNAPSHOT_VERSION_INSTALLATIONS, installations));
         }
-        bytes
-    }
-
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let (installations, rest) = section(bytes, SNAPSHOT_VERSION_INSTALLATIONS)?;
-        let (senders, rest) = section(rest, SNAPSHOT_VERSION_SENDERS)?;
-        let mut state = Self {
-            senders,
-            ..Self::decode_files(rest)?
-        };
-        state.inventory.restore_installations(installations);
-        Ok(state)
-    }
-
-    fn encode_files(&self) -> Vec<u8> {
+        if !self.senders.is_empty() {
+            append(&mut bytes, &(SNAPSHOT_VERSION_SENDERS, &self.senders));
+        }
         let snapshot = Snapshot {
             contents: self.referenced().collect(),
             content_changed: self.content_changed,
@@ -73,52 +56,77 @@ impl TftpState {
                 .collect(),
             sessions: self.sessions.values().cloned().collect(),
         };
-        if self.is_extended {
-            let parts = (snapshot, &self.origins.0, &self.source_records, &self.trash);
-            let declarations = self.inventory.declarations();
-            let bytes = match (self.has_inventory(), self.inventory.safeguards()) {
-                (_, Some(safeguards)) => postcard::to_extend(
-                    &(parts, &self.inventory, declarations, safeguards),
-                    vec![SNAPSHOT_VERSION_SAFEGUARDS],
-                ),
-                (true, None) if !declarations.is_empty() => postcard::to_extend(
-                    &(parts, &self.inventory, declarations),
-                    vec![SNAPSHOT_VERSION_DECLARED],
-                ),
-                (true, None) => {
-                    postcard::to_extend(&(parts, &self.inventory), vec![SNAPSHOT_VERSION_INVENTORY])
-                }
-                (false, None) => postcard::to_extend(&parts, vec![SNAPSHOT_VERSION_EXTENDED]),
-            };
-            return bytes.expect("serializing into a Vec cannot fail when all lengths are known");
-        }
-        let origins = self.origins.snapshot();
-        let version = match origins {
-            None => SNAPSHOT_VERSION,
-            Some(_) => SNAPSHOT_VERSION_SOURCED,
+        let (declarations, safeguards) = (self.inventory.declarations(), self.inventory.safeguards());
+        // Each version appends to the one before it. The lowest that holds the state is readable for the most members.
+        let version = match self.is_extended {
+            false if self.origins.is_empty() => SNAPSHOT_VERSION,
+            false => SNAPSHOT_VERSION_SOURCED,
+            true if safeguards.is_some() => SNAPSHOT_VERSION_SAFEGUARDS,
+            true if !self.has_inventory() => SNAPSHOT_VERSION_EXTENDED,
+            true if declarations.is_empty() => SNAPSHOT_VERSION_INVENTORY,
+            true => SNAPSHOT_VERSION_DECLARED,
         };
-        let mut bytes = postcard::to_extend(&snapshot, vec![version])
-            .expect("serializing into a Vec cannot fail when all lengths are known");
-        bytes.extend(origins.unwrap_or_default());
+        append(&mut bytes, &(version, snapshot));
+        if version >= SNAPSHOT_VERSION_SOURCED {
+            append(&mut bytes, &self.origins);
+        }
+        if version >= SNAPSHOT_VERSION_EXTENDED {
+            append(&mut bytes, &(&self.source_records, &self.trash));
+        }
+        if version >= SNAPSHOT_VERSION_INVENTORY {
+            append(&mut bytes, &self.inventory);
+        }
+        if version >= SNAPSHOT_VERSION_DECLARED {
+            append(&mut bytes, declarations);
+        }
+        if let Some(safeguards) = safeguards.filter(|_| self.is_extended) {
+            append(&mut bytes, &safeguards);
+        }
         bytes
     }
 
-    fn decode_files(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let unreadable = |reason: String| RestoreError { reason };
-        let (version, body) = match bytes.split_first() {
-            Some((version @ SNAPSHOT_VERSION..=SNAPSHOT_VERSION_SAFEGUARDS, body)) => (*version, body),
-            Some((version, _)) => {
-                return Err(unreadable(format!(
-                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_INSTALLATIONS}"
-                )));
-            }
-            None => return Err(unreadable("TFTP state is empty".to_owned())),
-        };
-        let (snapshot, rest) = postcard::take_from_bytes::<Snapshot>(body)
-            .map_err(|error| unreadable(format!("TFTP state does not decode: {error}")))?;
+    pub(super) fn decode(mut bytes: &[u8]) -> Result<Self, RestoreError> {
+        let installations = section(
+            &mut bytes,
+            SNAPSHOT_VERSION_INSTALLATIONS,
+            "the list of installations",
+        )?;
+        let senders = section(&mut bytes, SNAPSHOT_VERSION_SENDERS, "the list of senders")?;
+        let (&version, mut rest) = bytes
+            .split_first()
+            .ok_or_else(|| unreadable("TFTP state is empty".to_owned()))?;
+        if !(SNAPSHOT_VERSION..=SNAPSHOT_VERSION_SAFEGUARDS).contains(&version) {
+            return Err(unreadable(format!(
+                "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_INSTALLATIONS}"
+            )));
+        }
+        let mut state = Self::with_files(take(&mut rest, "TFTP state")?)?;
         if version == SNAPSHOT_VERSION && !rest.is_empty() {
             return Err(unreadable(format!("{} bytes follow the TFTP state", rest.len())));
         }
+        if version >= SNAPSHOT_VERSION_SOURCED {
+            state.origins = take(&mut rest, "the list of the files' sources")?;
+        }
+        if version >= SNAPSHOT_VERSION_EXTENDED {
+            state.is_extended = true;
+            state.source_records = take(&mut rest, "the state of the sources")?;
+            state.restore_trash(take(&mut rest, "the trash")?);
+        }
+        let what = "the boot inventory";
+        if version >= SNAPSHOT_VERSION_INVENTORY {
+            state.inventory = take::<Inventory>(&mut rest, what)?.indexed();
+        }
+        if version >= SNAPSHOT_VERSION_DECLARED {
+            state.inventory = state.inventory.with_declarations(take(&mut rest, what)?);
+        }
+        if version >= SNAPSHOT_VERSION_SAFEGUARDS {
+            state.inventory = state.inventory.with_safeguards(take(&mut rest, what)?);
+        }
+        state.inventory.restore_installations(installations);
+        Ok(Self { senders, ..state })
+    }
+
+    fn with_files(snapshot: Snapshot) -> Result<Self, RestoreError> {
         let sizes: BTreeMap<_, _> = snapshot.contents.iter().copied().collect();
         let size_of = |hash: &ContentHash| {
             sizes.get(hash).copied().ok_or_else(|| {
@@ -134,65 +142,41 @@ impl TftpState {
             state.files.insert(path, version);
         }
         for record in snapshot.sessions {
-            let fixed = &record.fixed;
-            state.hold(
-                0,
-                fixed.content,
-                size_of(&fixed.content)?,
-                Holder::Session(fixed.mode),
-            );
+            let NewSession { content, mode, .. } = record.fixed;
+            state.hold(0, content, size_of(&content)?, Holder::Session(mode));
             state.admit(record);
         }
         state.content_changed = snapshot.content_changed;
         state.files_changed = state.files_changed.max(snapshot.content_changed);
-        if version == SNAPSHOT_VERSION_SOURCED {
-            state.origins = Origins::restore(rest)?;
-        } else if version >= SNAPSHOT_VERSION_EXTENDED {
-            let ((origins, records, trash), rest) = postcard::take_from_bytes(rest)
-                .map_err(|error| unreadable(format!("the sources or the trash do not decode: {error}")))?;
-            (state.is_extended, state.origins, state.source_records) = (true, Origins(origins), records);
-            state.restore_trash(trash);
-            if version >= SNAPSHOT_VERSION_INVENTORY {
-                state.inventory = inventory(version, rest)
-                    .map_err(|error| unreadable(format!("the boot inventory does not decode: {error}")))?;
-            }
-        }
         Ok(state)
     }
 }
 
-fn prepend(snapshot: &mut Vec<u8>, version: u8, section: &impl Serialize) {
-    let head = postcard::to_extend(section, vec![version]);
-    snapshot.splice(
-        ..0,
-        head.expect("serializing into a Vec cannot fail when all lengths are known"),
-    );
+fn append(bytes: &mut Vec<u8>, part: &impl Serialize) {
+    let longer = postcard::to_extend(part, std::mem::take(bytes));
+    *bytes = longer.expect("serializing into a Vec cannot fail when all lengths are known");
 }
 
-/// Splits off what [`prepend`] has added with this version, if it has.
+/// Removes the next part from `bytes`. `what` names it in the error.
+fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8], what: &str) -> Result<T, RestoreError> {
+    let taken = postcard::take_from_bytes(bytes);
+    let (part, rest) = taken.map_err(|error| unreadable(format!("{what} does not decode: {error}")))?;
+    *bytes = rest;
+    Ok(part)
+}
+
+/// Like [`take`], for a part that is only present if `bytes` start with its `version`.
 fn section<'a, T: Default + Deserialize<'a>>(
-    bytes: &'a [u8],
+    bytes: &mut &'a [u8],
     version: u8,
-) -> Result<(T, &'a [u8]), RestoreError> {
-    match bytes.strip_prefix(&[version]) {
-        None => Ok((T::default(), bytes)),
-        Some(body) => postcard::take_from_bytes(body).map_err(|error| RestoreError {
-            reason: format!("the part of the TFTP state with version {version} does not decode: {error}"),
-        }),
+    what: &str,
+) -> Result<T, RestoreError> {
+    match bytes.first() == Some(&version) {
+        true => Ok(take::<(u8, T)>(bytes, what)?.1),
+        false => Ok(T::default()),
     }
 }
 
-fn inventory(version: u8, bytes: &[u8]) -> postcard::Result<Inventory> {
-    let (inventory, rest) = postcard::take_from_bytes::<Inventory>(bytes)?;
-    Ok(match version {
-        SNAPSHOT_VERSION_DECLARED => inventory.indexed().with_declarations(postcard::from_bytes(rest)?),
-        SNAPSHOT_VERSION_SAFEGUARDS => {
-            let (declarations, safeguards) = postcard::from_bytes(rest)?;
-            inventory
-                .indexed()
-                .with_declarations(declarations)
-                .with_safeguards(safeguards)
-        }
-        _ => inventory.indexed(),
-    })
+const fn unreadable(reason: String) -> RestoreError {
+    RestoreError { reason }
 }

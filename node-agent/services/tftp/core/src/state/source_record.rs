@@ -94,20 +94,20 @@ impl TftpState {
             SourceChange::TakeOver { files } => {
                 for (path, former) in files {
                     if self.origin(&path) == Some(&former) {
-                        self.origins.0.insert(path, source.to_owned());
+                        self.origins.insert(path, source.to_owned());
                     }
                 }
             }
             SourceChange::Claim(files) => {
                 for (path, version) in files {
                     if self.lookup(&path).is_some_and(|file| file.version == version) {
-                        self.origins.0.entry(path).or_insert_with(|| source.to_owned());
+                        self.origins.entry(path).or_insert_with(|| source.to_owned());
                     }
                 }
             }
             SourceChange::Forget => {
                 self.source_records.remove(source);
-                self.origins.0.retain(|_, origin| origin != source);
+                self.origins.retain(|_, origin| origin != source);
             }
         }
         Outcome::Put {
@@ -122,7 +122,7 @@ impl TftpState {
         if let Some(record) = self.source_records.get_mut(&source) {
             record.locations.clear();
             (record.undeleted_at, record.accepted_unix_ms) = (at.index, None);
-            self.origins.0.insert(path, source);
+            self.origins.insert(path, source);
         }
     }
 }

@@ -35,8 +35,10 @@ fn put_within(name: &str, byte: u8, size: u64, files_max: u32, content_bytes_max
     }];
     Command::Put {
         files,
-        files_max,
-        content_bytes_max,
+        limits: FileLimits {
+            files_max,
+            content_bytes_max,
+        },
     }
 }
 
@@ -59,8 +61,10 @@ fn put_from(source: &str, name: &str, byte: u8, size: u64) -> Command {
             content: hash(byte),
             size,
         },
-        files_max: 100,
-        content_bytes_max: 1 << 20,
+        limits: FileLimits {
+            files_max: 100,
+            content_bytes_max: 1 << 20,
+        },
     }
 }
 
@@ -75,8 +79,10 @@ fn change(put: &[&str], remove: &[&str], files_max: u32) -> Command {
         source: "boot".to_owned(),
         put: put.iter().map(file).collect(),
         remove: remove.iter().map(|name| path(name)).collect(),
-        files_max,
-        content_bytes_max: 1 << 20,
+        limits: FileLimits {
+            files_max,
+            content_bytes_max: 1 << 20,
+        },
     }
 }
 
@@ -87,8 +93,10 @@ fn put_new(name: &str, byte: u8, size: u64) -> Command {
             content: hash(byte),
             size,
         },
-        files_max: 100,
-        content_bytes_max: 1 << 20,
+        limits: FileLimits {
+            files_max: 100,
+            content_bytes_max: 1 << 20,
+        },
     }
 }
 
@@ -196,8 +204,10 @@ fn put_is_all_or_nothing_within_its_limits() {
                 size: 50,
             },
         ],
-        files_max,
-        content_bytes_max,
+        limits: FileLimits {
+            files_max,
+            content_bytes_max,
+        },
     };
     check_outcomes(
         vec![put("a", 1, 60), two(2, 1000), two(3, 109), two(3, 110)],

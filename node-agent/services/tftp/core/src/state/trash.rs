@@ -10,7 +10,7 @@ use std::ops::Bound;
 use replication::LogTime;
 use serde::{Deserialize, Serialize};
 
-use super::{Command, ContentHash, FileVersion, NewFile, Outcome, TftpState};
+use super::{Command, ContentHash, FileLimits, FileVersion, NewFile, Outcome, TftpState};
 use crate::path::FilePath;
 
 /// Maximum number of versions in the trash. The oldest give way.
@@ -195,20 +195,14 @@ impl TftpState {
         Outcome::Removed
     }
 
-    pub(super) fn undelete(
-        &mut self,
-        at: LogTime,
-        ids: &[u64],
-        files_max: u32,
-        content_bytes_max: u64,
-    ) -> Outcome {
+    pub(super) fn undelete(&mut self, at: LogTime, ids: &[u64], limits: FileLimits) -> Outcome {
         let found: Option<Vec<_>> = ids.iter().map(|id| self.trashed(*id).cloned()).collect();
         let Some(found) = found else {
             return Outcome::NotFound;
         };
         let senders = Vec::from_iter(ids.iter().map(|id| self.senders.of_trash.get(id).copied()));
         let files = found.iter().map(NewFile::from).collect();
-        let outcome = self.put(at, files, files_max, content_bytes_max);
+        let outcome = self.put(at, files, limits);
         if matches!(outcome, Outcome::Put { .. }) {
             self.undelete_profiles(
                 at,

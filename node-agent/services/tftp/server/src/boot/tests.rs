@@ -63,8 +63,10 @@ impl Group {
         };
         self.apply(Command::Put {
             files: vec![file],
-            files_max: 100,
-            content_bytes_max: 1 << 20,
+            limits: tftp_core::state::FileLimits {
+                files_max: 100,
+                content_bytes_max: 1 << 20,
+            },
         });
     }
 

@@ -1,12 +1,9 @@
 //! The in-memory chunk cache, shared by all sessions and bounded in bytes. Pure.
 //!
-//! Eviction uses the CLOCK (second chance) algorithm. A hit only sets a flag, so it costs one lookup and no allocation.
-//! The hand evicts the first chunk without the flag and clears flags as it passes. Content that is read once is
-//! therefore evicted before content that many sessions read.
-
-use std::collections::BTreeMap;
+//! The least recently used chunk is evicted first. A hit costs one lookup and no allocation.
 
 use bytes::Bytes;
+use lru::LruCache;
 
 use super::{BlobKey, CHUNK_BYTES};
 
@@ -19,91 +16,38 @@ pub(super) type ChunkKey = (BlobKey, u64);
 
 #[derive(Debug)]
 pub(super) struct ChunkCache {
-    slots: Vec<Slot>,
-    indexes: BTreeMap<ChunkKey, usize>,
-    hand: usize,
+    chunks: LruCache<ChunkKey, Bytes>,
     bytes: u64,
     bytes_max: u64,
 }
 
-#[derive(Debug)]
-struct Slot {
-    key: ChunkKey,
-    chunk: Bytes,
-    hit: bool,
-}
-
 impl ChunkCache {
     pub(super) fn new(bytes_max: u64) -> Self {
-        let bytes_max = bytes_max.max(CHUNKS_MIN * CHUNK_BYTES);
         Self {
-            slots: Vec::new(),
-            indexes: BTreeMap::new(),
-            hand: 0,
+            chunks: LruCache::unbounded(),
             bytes: 0,
-            bytes_max,
+            bytes_max: bytes_max.max(CHUNKS_MIN * CHUNK_BYTES),
         }
     }
 
     pub(super) fn get(&mut self, key: &ChunkKey) -> Option<&Bytes> {
-        let slot = self.slots.get_mut(*self.indexes.get(key)?)?;
-        slot.hit = true;
-        Some(&slot.chunk)
+        self.chunks.get(key)
     }
 
     pub(super) fn insert(&mut self, key: ChunkKey, chunk: Bytes) {
-        self.remove(&key);
-        let added = cost(&chunk);
-        while self.bytes + added > self.bytes_max && !self.slots.is_empty() {
-            self.evict_one();
-        }
-        self.bytes += added;
-        self.indexes.insert(key, self.slots.len());
-        self.slots.push(Slot {
-            key,
-            chunk,
-            hit: false,
-        });
-    }
-
-    /// Removes all cached chunks of a blob.
-    pub(super) fn forget(&mut self, blob: &BlobKey) {
-        let chunks: Vec<_> = self
-            .indexes
-            .range((*blob, 0)..=(*blob, u64::MAX))
-            .map(|(key, _)| *key)
-            .collect();
-        for key in chunks {
-            self.remove(&key);
+        self.bytes += cost(&chunk);
+        self.bytes -= self.chunks.put(key, chunk).as_ref().map_or(0, cost);
+        while self.bytes > self.bytes_max
+            && let Some((_, oldest)) = self.chunks.pop_lru()
+        {
+            self.bytes -= cost(&oldest);
         }
     }
 
-    pub(super) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    fn evict_one(&mut self) {
-        loop {
-            self.hand %= self.slots.len();
-            let slot = &mut self.slots[self.hand];
-            if !slot.hit {
-                let key = slot.key;
-                self.remove(&key);
-                return;
-            }
-            slot.hit = false;
-            self.hand += 1;
-        }
-    }
-
-    fn remove(&mut self, key: &ChunkKey) {
-        let Some(index) = self.indexes.remove(key) else {
-            return;
-        };
-        let slot = self.slots.swap_remove(index);
-        self.bytes -= cost(&slot.chunk);
-        if let Some(moved) = self.slots.get(index) {
-            self.indexes.insert(moved.key, index);
+    /// Removes all cached chunks of a blob of this `length`.
+    pub(super) fn forget(&mut self, blob: &BlobKey, length: u64) {
+        for index in 0..=length / CHUNK_BYTES {
+            self.bytes -= self.chunks.pop(&(*blob, index)).as_ref().map_or(0, cost);
         }
     }
 }
@@ -136,7 +80,7 @@ mod tests {
             assert!(cache.get(&key(1, 0)).is_some(), "after {index}");
             cache.insert(key(2, index), chunk());
         }
-        assert!(cache.bytes() <= CHUNKS_MIN * CHUNK_BYTES);
+        assert!(cache.bytes <= CHUNKS_MIN * CHUNK_BYTES);
         assert!(cache.get(&key(2, 0)).is_none());
         assert!(cache.get(&key(2, 99)).is_some());
     }
@@ -148,7 +92,7 @@ mod tests {
             cache.insert(key(1, index), chunk());
             cache.insert(key(2, index), chunk());
         }
-        cache.forget(&key(1, 0).0);
+        cache.forget(&key(1, 0).0, 10 * CHUNK_BYTES - 1);
         assert!(
             (0..10).all(|index| cache.get(&key(1, index)).is_none() && cache.get(&key(2, index)).is_some())
         );
@@ -156,21 +100,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn tables_agree(steps in prop::collection::vec((0_u8..3, 0_u64..12, 0_u8..4, 0_usize..400_000), 0..200)) {
+        fn size_is_counted_and_bounded(steps in prop::collection::vec((0_u8..3, 0_u64..12, 0_u8..4, 0_usize..400_000), 0..200)) {
             let mut cache = ChunkCache::new(0);
             for (byte, index, kind, length) in steps {
                 match kind {
-                    0 => cache.forget(&key(byte, 0).0),
+                    0 => cache.forget(&key(byte, 0).0, 12 * CHUNK_BYTES),
                     1 => { cache.get(&key(byte, index)); }
                     _ => {
                         cache.insert(key(byte, index), Bytes::from(vec![byte; length]));
                         prop_assert_eq!(cache.get(&key(byte, index)).map(Bytes::len), Some(length));
                     }
                 }
-                prop_assert_eq!(cache.indexes.len(), cache.slots.len());
-                prop_assert!(cache.indexes.iter().all(|(key, index)| cache.slots[*index].key == *key));
-                prop_assert_eq!(cache.bytes(), cache.slots.iter().map(|slot| cost(&slot.chunk)).sum::<u64>());
-                prop_assert!(cache.bytes() <= cache.bytes_max);
+                prop_assert_eq!(cache.bytes, cache.chunks.iter().map(|(_, chunk)| cost(chunk)).sum::<u64>());
+                prop_assert!(cache.bytes <= cache.bytes_max);
             }
         }
     }

@@ -1,6 +1,9 @@
 //! Checksums of the single chunks of a blob. With the SHA-256 alone, a client would wait for the hash of a whole image
 //! before its first block.
 
+use std::fs::File;
+use std::io::{self, Read as _};
+
 use sha2::{Digest, Sha256};
 use tftp_core::state::ContentHash;
 
@@ -11,10 +14,20 @@ use super::CHUNK_BYTES;
 pub(super) struct ContentHasher {
     sha256: Sha256,
     crcs: Vec<u32>,
-    length: u64,
+    pub(super) length: u64,
 }
 
 impl ContentHasher {
+    /// Hashes the rest of a file. Blocks.
+    pub(super) fn of_file(file: &File) -> io::Result<Self> {
+        let (mut hasher, mut chunk) = (Self::default(), Vec::new());
+        while file.take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
+            hasher.update(&chunk);
+            chunk.clear();
+        }
+        Ok(hasher)
+    }
+
     pub(super) fn update(&mut self, mut bytes: &[u8]) {
         self.sha256.update(bytes);
         while !bytes.is_empty() {

@@ -16,15 +16,14 @@ pub(super) fn derive(store: &ContentStore, hash: ContentHash) -> Result<u64, Con
     let file = store.open_file(&key)?;
     let mut temp = TempFile::create(store.temp_path())?;
     let (mut input, mut output, mut hasher) = (Vec::new(), Vec::new(), ContentHasher::default());
-    let mut length = 0;
     for index in 0..=store.size(&hash).ok_or(ContentError::Missing(hash))? / CHUNK_BYTES {
         store.read_verified(&key, &file, index, &mut input)?;
         output.clear();
         netascii::encode(&input, &mut output);
         hasher.update(&output);
         temp.write(&output)?;
-        length += output.len() as u64;
     }
+    let length = hasher.length;
     let target = store.netascii_path(&hash);
     temp.rename_into(&target)?;
     store.forget(&BlobKey::Netascii(hash));

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
@@ -114,29 +114,17 @@ impl ContentStore {
         let modified = file.metadata().and_then(|metadata| metadata.modified());
         let modified = modified.map_err(|error| self.read_error(&key, error))?;
         let chunks = range.start / CHUNK_BYTES..range.end.div_ceil(CHUNK_BYTES);
-        let is_verified = |index| {
-            self.inner
-                .integrity
-                .verified
-                .lock()
-                .recent()
-                .contains(&(hash, index, modified))
-        };
+        let verified = &self.inner.integrity.verified;
+        let is_verified = |index| verified.lock().recent().contains(&(hash, index, modified));
         if chunks.clone().all(is_verified) {
             return Ok(file);
         }
         let store = self.clone();
         blocking(move || {
-            let mut chunk = Vec::new();
+            let (mut chunk, verified) = (Vec::new(), &store.inner.integrity.verified);
             for index in chunks {
                 store.read_verified(&key, &file, index, &mut chunk)?;
-                store
-                    .inner
-                    .integrity
-                    .verified
-                    .lock()
-                    .recent()
-                    .insert((hash, index, modified));
+                verified.lock().recent().insert((hash, index, modified));
             }
             Ok(file)
         })
@@ -194,14 +182,8 @@ impl ContentStore {
 
     /// Verifies a whole file, renews the checksums of its chunks, and returns its length. Blocks.
     fn rehash(&self, hash: ContentHash) -> io::Result<u64> {
-        let (file, mut hasher) = (File::open(self.raw_path(&hash))?, ContentHasher::default());
-        let (mut chunk, mut length) = (Vec::new(), 0);
-        while (&file).take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
-            hasher.update(&chunk);
-            length += chunk.len() as u64;
-            chunk.clear();
-        }
-        let (found, crcs) = hasher.finish();
+        let hasher = ContentHasher::of_file(&File::open(self.raw_path(&hash))?)?;
+        let (length, (found, crcs)) = (hasher.length, hasher.finish());
         if found != hash {
             return Err(wrong_checksum());
         }

@@ -348,17 +348,17 @@ async fn foreign_files_in_the_directory_are_left_alone() {
 async fn more_files_than_stay_open_are_read() {
     let fixture = fixture().await;
     let mut hashes = Vec::new();
-    for number in 0..OPEN_FILES_MAX + 10 {
+    for number in 0..OPEN_FILES_MAX.get() + 10 {
         hashes.push(fixture.write(number.to_string().as_bytes()).await.unwrap());
     }
     for (number, hash) in hashes.iter().enumerate().chain(hashes.iter().enumerate().rev()) {
-        fixture.store.inner.cache.lock().forget(&BlobKey::Raw(*hash));
+        fixture.store.inner.cache.lock().forget(&BlobKey::Raw(*hash), 0);
         assert_eq!(
             fixture.store.load(&BlobKey::Raw(*hash), 0).await.unwrap(),
             number.to_string()
         );
     }
-    assert_eq!(fixture.store.inner.open_files.lock().len(), OPEN_FILES_MAX);
+    assert_eq!(fixture.store.inner.open_files.lock().len(), OPEN_FILES_MAX.get());
 }
 
 #[tokio::test]

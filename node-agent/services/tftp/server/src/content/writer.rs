@@ -65,48 +65,43 @@ impl BlobWriter {
     ) -> Result<Self, ContentError> {
         let path = store.temp_path();
         let known = known.map(|hash| store.raw_path(&hash));
-        let (temp, matched) = blocking(move || {
+        let partial = blocking(move || {
             // Linking can fail: the content may have been deleted, and some file systems have no hard links.
-            let linked = known.and_then(|known| TempFile::link(&known, &path));
-            match linked {
-                Some(temp) => Ok((temp, Some(0))),
-                None => Ok((TempFile::create(path)?, None)),
-            }
-        })
-        .await?;
-        let partial = Some(TempContent {
-            temp,
-            hasher: ContentHasher::default(),
-            matched,
+            let (temp, matched) = match known.and_then(|known| TempFile::link(&known, &path)) {
+                Some(temp) => (temp, Some(0)),
+                None => (TempFile::create(path)?, None),
+            };
+            let hasher = ContentHasher::default();
+            Ok(TempContent {
+                temp,
+                hasher,
+                matched,
+            })
         });
-        Ok(Self {
+        Ok(Self::new(store, expected, bytes_max, partial.await?))
+    }
+
+    /// Creates a writer that appends to `partial`.
+    pub(super) fn new(
+        store: ContentStore,
+        expected: Option<ContentHash>,
+        bytes_max: u64,
+        partial: TempContent,
+    ) -> Self {
+        let is_resumable = partial.temp.kept;
+        Self {
             store,
             expected,
             bytes_max,
-            size: 0,
+            size: partial.hasher.length,
             pending: Vec::new(),
-            pending_max: CHUNK_BYTES,
-            partial,
-        })
-    }
-
-    /// Creates a writer that continues a partial download; see [`ContentStore::writer_on`].
-    pub(super) async fn resume(
-        store: ContentStore,
-        expected: ContentHash,
-        bytes_max: u64,
-    ) -> Result<Self, ContentError> {
-        let path = store.unfinished_path(&expected);
-        let (partial, size) = blocking(move || TempContent::resume(path, bytes_max)).await?;
-        Ok(Self {
-            store,
-            expected: Some(expected),
-            bytes_max,
-            size,
-            pending: Vec::new(),
-            pending_max: RESUMED_PENDING_MAX,
+            pending_max: if is_resumable {
+                RESUMED_PENDING_MAX
+            } else {
+                CHUNK_BYTES
+            },
             partial: Some(partial),
-        })
+        }
     }
 
     /// Bytes accepted so far.
@@ -237,25 +232,13 @@ impl Sealed {
         self.hash
     }
 
-    /// The size of the content in bytes.
-    #[must_use]
-    pub fn size(&self) -> u64 {
-        self.size
-    }
-
     /// Renames the file into place and fsyncs the directories. An existing file with the same hash is replaced, which
     /// repairs a corrupt copy.
     ///
     /// # Errors
     /// On an I/O error. The temporary file is then deleted.
     pub async fn commit(self) -> Result<(ContentHash, u64), ContentError> {
-        let Self {
-            store,
-            temp,
-            hash,
-            crcs,
-            size,
-        } = self;
+        let (store, hash, size) = (self.store, self.hash, self.size);
         blocking(move || {
             let target = store.raw_path(&hash);
             let shard = target.parent().unwrap_or(&target);
@@ -264,12 +247,12 @@ impl Sealed {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => false,
                 Err(error) => return Err(ContentError::io("create", shard, error)),
             };
-            temp.rename_into(&target)?;
+            self.temp.rename_into(&target)?;
             sync_dir(shard)?;
             if is_new && let Some(parent) = shard.parent() {
                 sync_dir(parent)?;
             }
-            store.set_checksums(BlobKey::Raw(hash), crcs);
+            store.set_checksums(BlobKey::Raw(hash), self.crcs);
             store.mark_stored(hash, size);
             Ok((hash, size))
         })
@@ -281,46 +264,26 @@ impl Sealed {
 const RESUMED_PENDING_MAX: u64 = 64 << 10;
 
 impl TempContent {
-    /// Opens or creates a partial download and hashes the data in it. Also returns its length. Blocks.
-    fn resume(path: PathBuf, bytes_max: u64) -> Result<(Self, u64), ContentError> {
+    /// Opens or creates a partial download and hashes the data in it. Blocks.
+    pub(super) fn resume(path: PathBuf, bytes_max: u64) -> Result<Self, ContentError> {
         let failed = |action, error| ContentError::io(action, &path, error);
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir).map_err(|error| ContentError::io("create", dir, error))?;
         }
-        let mut options = File::options();
-        let opened = options
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(&path);
-        let mut file = opened.map_err(|error| failed("open", error))?;
+        let opened = File::options().read(true).append(true).create(true).open(&path);
+        let file = opened.map_err(|error| failed("open", error))?;
         let length = file.metadata().map_err(|error| failed("examine", error))?.len();
         if length > bytes_max {
             file.set_len(0).map_err(|error| failed("empty", error))?;
         }
-        let (mut hasher, mut size) = (ContentHasher::default(), 0);
-        let mut buffer = vec![0; usize::try_from(CHUNK_BYTES).unwrap_or(usize::MAX)];
-        loop {
-            match file.read(&mut buffer).map_err(|error| failed("read", error))? {
-                0 => break,
-                read => {
-                    hasher.update(&buffer[..read]);
-                    size += read as u64;
-                }
-            }
-        }
-        let temp = TempFile {
-            file,
-            path,
-            kept: true,
-        };
-        let partial = Self {
+        let hasher = ContentHasher::of_file(&file).map_err(|error| failed("read", error))?;
+        let (kept, matched) = (true, None);
+        let temp = TempFile { file, path, kept };
+        Ok(Self {
             temp,
             hasher,
-            matched: None,
-        };
-        Ok((partial, size))
+            matched,
+        })
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), ContentError> {

@@ -77,7 +77,7 @@ impl<G: Group> FilesOf<G> {
     /// missing, this member cannot serve all files if it becomes the leader.
     #[must_use]
     pub fn missing(&self) -> BTreeMap<ContentHash, u64> {
-        let referenced: Vec<_> = self.inner.group.local(|state| state.referenced().collect());
+        let referenced: Vec<_> = self.local(|state| state.referenced().collect());
         referenced
             .into_iter()
             .filter(|(hash, size)| self.inner.store.size(hash) != Some(*size))
@@ -88,7 +88,7 @@ impl<G: Group> FilesOf<G> {
     /// being fetched does not count.
     #[must_use]
     pub fn lacking(&self) -> usize {
-        let changed = self.inner.group.local(TftpState::content_changed);
+        let changed = self.local(TftpState::content_changed);
         if self.inner.lag.lock().is_complete_at(changed) {
             return 0;
         }
@@ -102,7 +102,7 @@ impl<G: Group> FilesOf<G> {
         // A download of a damaged version references it until the download times out, even after the file is replaced.
         let mut replaced = BTreeSet::from_iter(self.inner.store.damaged());
         if !replaced.is_empty() {
-            self.inner.group.local(|state| {
+            self.local(|state| {
                 for (_, version) in state.files() {
                     replaced.remove(&version.content);
                 }
@@ -116,7 +116,7 @@ impl<G: Group> FilesOf<G> {
         let mut applied = self.inner.group.applied();
         let mut retries = BTreeMap::new();
         loop {
-            let seen = self.inner.group.local(TftpState::content_changed);
+            let seen = self.local(TftpState::content_changed);
             self.fetch_missing(&mut retries).await;
             self.report_damage(&retries);
             let now = now();
@@ -125,13 +125,13 @@ impl<G: Group> FilesOf<G> {
                 .map(|retry: &Retry| retry.at.saturating_duration_since(now))
                 .min();
             let changed = async {
-                while self.inner.group.local(TftpState::content_changed) == seen {
+                while self.local(TftpState::content_changed) == seen {
                     if applied.changed().await.is_err() {
                         return std::future::pending().await;
                     }
                     sleep(DEBOUNCE).await;
                 }
-                let contents = self.inner.group.local(|state| state.referenced().len());
+                let contents = self.local(|state| state.referenced().len());
                 sleep(
                     PAUSE_PER_CONTENT
                         .saturating_mul(u32::try_from(contents).unwrap_or(u32::MAX))
@@ -192,7 +192,7 @@ impl<G: Group> FilesOf<G> {
             );
         }
         damaged.extend(overdue.map(|(content, _)| *content));
-        let alarm = self.inner.group.local(|state| {
+        let alarm = self.local(|state| {
             damaged.first()?;
             let mut files = state.files().filter(|(_, version)| damaged.contains(&version.content));
             let (first, count) = (files.next()?.1.content, 1 + files.count());
@@ -249,10 +249,7 @@ impl<G: Group> FilesOf<G> {
     async fn keep_converting(&self) {
         let mut applied = self.inner.group.applied();
         loop {
-            let wanted: Vec<_> = self
-                .inner
-                .group
-                .local(|state| state.netascii_contents().collect());
+            let wanted: Vec<_> = self.local(|state| state.netascii_contents().collect());
             for content in wanted {
                 match self.inner.store.netascii(content).await {
                     // Missing content is being fetched, and is converted in a later pass.
@@ -283,7 +280,7 @@ impl<G: Group> FilesOf<G> {
 
     /// Rehashes all referenced content at a limited rate. Corrupt content is fetched again.
     pub async fn scrub(&self) {
-        let referenced: Vec<_> = self.inner.group.local(|state| state.referenced().collect());
+        let referenced: Vec<_> = self.local(|state| state.referenced().collect());
         for (content, size) in referenced {
             if let Err(error) = self.inner.store.verify(content).await {
                 tracing::error!(

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{blocking, error_chain};
+use base::blocking;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tftp_core::path::FilePath;
-use tftp_core::state::{Actor, Command, ContentHash, NewFile, Outcome};
+use tftp_core::state::{Actor, Command, ContentHash, NewFile};
 use tokio::time::{Instant, timeout_at};
 
-use super::peer::{ContentResponse, Request, encode_request};
-use super::{FileLimits, FilesOf, Group, Pin, PutError, PutMode};
+use super::peer::{Request, encode_request};
+use super::{FilesOf, Group, Pin, PutError, PutMode};
 use crate::content::ContentError;
 
 /// Maximum number of batches that a member writes at once.
@@ -50,26 +50,10 @@ impl<G: Group> FilesOf<G> {
         if !is_replicated || began.elapsed() > STORE_TIMEOUT {
             self.replicate_all(&files).await?;
         }
-        let FileLimits {
-            files_max,
-            content_bytes_max,
-        } = self.limits();
-        match self
-            .propose_by(
-                Actor::Admin,
-                Command::Put {
-                    files,
-                    files_max,
-                    content_bytes_max,
-                },
-            )
-            .await
-            .map_err(PutError::Propose)?
-        {
-            Outcome::Put { .. } => Ok(accepted.warnings),
-            Outcome::TooManyFiles => Err(PutError::TooManyFiles { files_max }),
-            _ => Err(self.too_large()),
-        }
+        let limits = self.limits();
+        self.propose_put(Actor::Admin, Command::Put { files, limits })
+            .await?;
+        Ok(accepted.warnings)
     }
 
     /// Returns whether the peers that have stored the contents form a quorum with this member.
@@ -87,16 +71,6 @@ impl<G: Group> FilesOf<G> {
             }
         }
         group.is_quorum(&holders)
-    }
-
-    /// Handles [`Request::Store`].
-    pub(super) async fn handle_store(self, contents: Vec<Bytes>) -> ContentResponse {
-        match self.store_all(contents).await {
-            Ok(_) => ContentResponse::Held,
-            Err(error) => ContentResponse::Failed {
-                reason: error_chain(&error),
-            },
-        }
     }
 
     /// Writes the contents to this member's disk, and returns their pins in the same order.

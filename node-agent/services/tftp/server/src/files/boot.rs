@@ -1,6 +1,5 @@
 //! Commits changes of the inventory. A machine's reports reach the leader from any member, and from an edge cache.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use tokio::time::sleep;
 
 use super::cache::uncached::Uncached;
 use super::forward::{DeclineKind, Declined};
-use super::peer::{ContentResponse, Request, encode_request, next_response};
+use super::peer::{ContentResponse, Handled, Request, encode_request, last_response, unexpected};
 use super::{FilesOf, Group};
 
 /// How often the clock is compared with the next deadline. A ticket is refused on time whatever this is.
@@ -55,9 +54,19 @@ pub(super) struct Upstream {
 
 type AskUpstream = dyn Fn(Bytes) -> BoxFuture<'static, Result<ReplyStream, AskError>> + Send + Sync;
 
-impl fmt::Debug for Upstream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Upstream")
+impl Upstream {
+    async fn relay(&self, report: BootReport) -> Result<(), Declined> {
+        let request = encode_request(&Request::RelayReport(report));
+        let response = async { last_response((self.ask)(request).await.map_err(|error| error.0)?).await };
+        let reason = match response.await {
+            Ok(ContentResponse::Changed { .. }) => return Ok(()),
+            Ok(ContentResponse::Declined(declined)) => return Err(declined),
+            Ok(other) => unexpected(&other),
+            Err(reason) => reason,
+        };
+        Err(Declined::failed(format!(
+            "this edge cache cannot reach its group: {reason}"
+        )))
     }
 }
 
@@ -85,10 +94,8 @@ impl<G: Group> FilesOf<G> {
     /// See [`ProposeError`].
     pub async fn adopt_safeguards(&self) -> Result<(), ProposeError> {
         if !self.local(|state| state.inventory().has_safeguards()) {
-            self.inner
-                .group
-                .propose(Command::Boot(Box::new(Change::Adopt)))
-                .await?;
+            let adopt = Command::Boot(Box::new(Change::Adopt));
+            self.inner.group.propose(adopt).await?;
         }
         Ok(())
     }
@@ -103,13 +110,12 @@ impl<G: Group> FilesOf<G> {
         }
         // A new leader does this at once, but a change may arrive first.
         self.adopt_safeguards().await.map_err(BootError::Propose)?;
-        let outcome = match change {
-            // A migrated script that came back from the trash would arm its one-time boot again.
-            Change::Migrate(_) => self.inner.group.propose(Command::Boot(Box::new(change))).await,
-            _ => {
-                self.propose_by(Actor::Admin, Command::Boot(Box::new(change)))
-                    .await
-            }
+        // A migrated script that came back from the trash would arm its one-time boot again.
+        let skips_trash = matches!(change, Change::Migrate(_));
+        let command = Command::Boot(Box::new(change));
+        let outcome = match skips_trash {
+            true => self.inner.group.propose(command).await,
+            false => self.propose_by(Actor::Admin, command).await,
         };
         match outcome.map_err(BootError::Propose)? {
             Outcome::Boot(edited) => edited.map_err(BootError::Refused),
@@ -146,11 +152,9 @@ impl<G: Group> FilesOf<G> {
         let upstream = self.inner.upstream.lock().clone();
         let role = *self.inner.group.leadership().borrow();
         let relayed = match (upstream, role) {
-            (Some(upstream), _) => relay(&upstream, report).await,
+            (Some(upstream), _) => upstream.relay(report).await,
             (None, Leadership::Leader { .. }) => return self.commit_report(report).await,
-            (None, Leadership::Follower { leader }) => {
-                self.request_change(leader, &Request::Report(report)).await
-            }
+            (None, Leadership::Follower { .. }) => self.via_leader(&Request::Report(report)).await,
         };
         relayed.map_err(|declined| match declined.kind {
             DeclineKind::Exists => BootError::Refused(Refusal::Void),
@@ -184,47 +188,19 @@ impl<G: Group> FilesOf<G> {
     }
 
     /// Handles [`Request::Report`], or with `is_from_cache` [`Request::RelayReport`].
-    pub(super) async fn handle_report(self, report: BootReport, is_from_cache: bool) -> ContentResponse {
-        let committed = match self.inner.upstream.lock().is_some() {
-            true => return ContentResponse::Declined(Declined::no_leader()),
-            false => {
-                async {
-                    match is_from_cache {
-                        true => self.report_boot(report).await,
-                        false => self.commit_report(report).await,
-                    }
-                }
-            }
+    pub(super) async fn handle_report(self, report: BootReport, is_from_cache: bool) -> Handled {
+        if self.inner.upstream.lock().is_some() {
+            return Err(Declined::no_leader());
+        }
+        let committed = match is_from_cache {
+            true => self.report_boot(report).await,
+            false => self.commit_report(report).await,
         };
-        match committed.await {
-            Ok(()) => ContentResponse::Changed {
-                index: *self.inner.group.applied().borrow(),
-            },
-            Err(BootError::Refused(refusal)) => {
-                ContentResponse::Declined(Declined::new(DeclineKind::Exists, refusal.to_string()))
-            }
-            Err(error) => {
-                ContentResponse::Declined(Declined::new(DeclineKind::Failed, base::error_chain(&error)))
-            }
-        }
-    }
-}
-
-async fn relay(upstream: &Upstream, report: BootReport) -> Result<(), Declined> {
-    let failed = |reason| {
-        Declined::new(
-            DeclineKind::Failed,
-            format!("this edge cache cannot reach its group: {reason}"),
-        )
-    };
-    let asked = (upstream.ask)(encode_request(&Request::RelayReport(report))).await;
-    let mut replies = asked.map_err(|error| failed(error.to_string()))?;
-    loop {
-        match next_response(&mut replies).await.map_err(failed)? {
-            ContentResponse::Working => {}
-            ContentResponse::Changed { .. } => return Ok(()),
-            ContentResponse::Declined(declined) => return Err(declined),
-            other => return Err(failed(format!("unexpected response {other:?}"))),
-        }
+        committed.map_err(|error| match error {
+            BootError::Refused(refusal) => Declined::new(DeclineKind::Exists, refusal.to_string()),
+            error => Declined::failed(base::error_chain(&error)),
+        })?;
+        let index = *self.inner.group.applied().borrow();
+        Ok(ContentResponse::Changed { index })
     }
 }

@@ -38,9 +38,11 @@ use uuid::Uuid;
 
 use super::boot::Upstream;
 use super::list::{self, List, Part};
-use super::peer::{ContentResponse, Request, decode_listed, decode_response, encode_request};
-use super::{FilesOf, Group};
-use crate::content::{BlobWriter, ContentError};
+use super::peer::{
+    ContentResponse, PullError, Request, await_message, decode, decode_listed, encode_request,
+};
+use super::{FileLimits, FilesOf, Group};
+use crate::content::BlobWriter;
 use changes::PendingChanges;
 use neighbours::{NeighbourWait, Neighbours};
 use plan::{Plan, plan};
@@ -108,13 +110,8 @@ pub trait FileUpstream: Clone + Send + Sync + 'static {
 }
 
 impl FileUpstream for replication::edge::UpstreamLink {
-    fn ask(
-        &self,
-        lane: usize,
-        request: Bytes,
-        lacks: Option<u64>,
-    ) -> impl Future<Output = Result<ReplyStream, AskError>> + Send {
-        Self::ask(self, lane, request, lacks)
+    async fn ask(&self, lane: usize, request: Bytes, lacks: Option<u64>) -> Result<ReplyStream, AskError> {
+        Self::ask(self, lane, request, lacks).await
     }
     fn turn(&self) {
         Self::turn(self);
@@ -132,12 +129,8 @@ impl FileUpstream for replication::edge::UpstreamLink {
     }
 }
 
-/// An edge cache of a group's files. Clones share all state.
+/// An edge cache of a group's files.
 pub struct Cache<G: Group, L> {
-    inner: Arc<Inner<G, L>>,
-}
-
-struct Inner<G: Group, L> {
     files: FilesOf<G>,
     link: L,
     near: Neighbours<L>,
@@ -188,14 +181,6 @@ pub struct FileCacheStatus {
     pub trouble: Option<(Duration, String)>,
 }
 
-/// Why a content download failed.
-enum DownloadError {
-    /// The link failed, or the peer could not send the content.
-    FileUpstream(String),
-    /// Writing to the local disk failed.
-    Disk(ContentError),
-}
-
 impl<G: Group, L: FileUpstream> Cache<G, L> {
     /// Creates an edge cache that stores into `files`. `near` lists the other caches at the same site, each with its
     /// address and a connection to it. `own` is the address under which they know this cache. The caller must await
@@ -215,7 +200,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             }),
             uncached: uncached.clone(),
         });
-        let inner = Inner {
+        Self {
             files,
             link,
             near: Neighbours::new(own, near),
@@ -227,25 +212,22 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             cache: Mutex::default(),
             missed: Notify::new(),
             complete: Notify::new(),
-        };
-        Self {
-            inner: Arc::new(inner),
         }
     }
 
     /// Keeps the cache in sync with the upstream group. Never returns.
     pub async fn run(&self) -> Infallible {
-        let mut leadership = self.inner.files.inner.group.leadership();
+        let mut leadership = self.files.inner.group.leadership();
         // The local files are known only once this process leads its single-member group, shortly after startup.
         let leads = leadership.wait_for(|role| matches!(role, Leadership::Leader { .. }));
         if leads.await.is_err() {
             return std::future::pending().await;
         }
-        self.inner.list.send_replace(Arc::new(self.own_list()));
+        self.list.send_replace(Arc::new(self.own_list()));
         tokio::select! {
             never = self.watch_list() => never,
             never = self.keep_fetching() => never,
-            never = self.inner.files.keep_mirroring(&self.inner.link, &self.inner.options.prefixes) => never,
+            never = self.files.keep_mirroring(&self.link, &self.options.prefixes) => never,
         }
     }
 
@@ -253,13 +235,13 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     #[must_use]
     pub fn progress(&self) -> FileCacheStatus {
         let own = self.own_list();
-        let cache = self.inner.cache.lock();
+        let cache = self.cache.lock();
         FileCacheStatus {
             files: own.len(),
-            bytes: self.inner.files.inner.group.local(|state| state.content_bytes()),
+            bytes: self.files.local(|state| state.content_bytes()),
             lacks: cache.lacking.values().sum(),
             left_out: cache.left_out.len(),
-            trouble: self.inner.feed.outage(),
+            trouble: self.feed.outage(),
         }
     }
 
@@ -267,12 +249,11 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     /// assigned profile that do not fit never arrive.
     #[must_use]
     pub fn stall(&self) -> Option<(Duration, String)> {
-        let cache = self.inner.cache.lock();
+        let cache = self.cache.lock();
         let waited = cache.advanced_at.filter(|_| !cache.lacking.is_empty());
         let content = waited.and_then(|since| since.elapsed().checked_sub(RECHECK_EVERY));
         let content = content.map(|lasts| (lasts, "the content of files does not arrive".to_owned()));
         let left_out = self
-            .inner
             .files
             .local(|state| plan::unfit_profile(state, &cache.left_out));
         let left_out = left_out.map(|name| {
@@ -281,28 +262,21 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             );
             (Duration::MAX, why)
         });
-        self.inner.feed.outage().or(content).or(left_out)
+        self.feed.outage().or(content).or(left_out)
     }
 
     fn note_progress(&self) {
-        self.inner.cache.lock().advanced_at = Some(Instant::now());
+        self.cache.lock().advanced_at = Some(Instant::now());
     }
 
     /// The reason why the cache is not ready, if it has no files and has not reached the upstream group yet.
     #[must_use]
     pub fn not_ready(&self) -> Option<String> {
-        let cache = self.inner.cache.lock();
-        if cache.has_connected
-            || self
-                .inner
-                .files
-                .inner
-                .group
-                .local(|state| state.files().len() > 0)
-        {
+        let cache = self.cache.lock();
+        if cache.has_connected || self.files.local(|state| state.files().len() > 0) {
             return None;
         }
-        let why = self.inner.feed.outage().map(|(_, why)| format!(": {why}"));
+        let why = self.feed.outage().map(|(_, why)| format!(": {why}"));
         Some(format!(
             "has not reached its upstream group yet{}",
             why.unwrap_or_default()
@@ -313,31 +287,31 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     /// group has no such file under the cache's prefixes.
     #[must_use]
     pub fn absent(&self, path: &FilePath) -> Option<String> {
-        if !self.covers(path) || !self.inner.list.borrow().contains_key(path) {
+        if !self.covers(path) || !self.list.borrow().contains_key(path) {
             return None;
         }
-        let mut cache = self.inner.cache.lock();
+        let mut cache = self.cache.lock();
         if cache.left_out.contains(path) {
             return Some(
                 "the file does not fit into this edge cache: download it from the upstream group".to_owned(),
             );
         }
         if cache.asked.len() < PRIORITY_FILES_MAX && cache.asked.insert(path.clone()) {
-            self.inner.missed.notify_one();
+            self.missed.notify_one();
         }
         Some("this edge cache is still fetching the file: try again later".to_owned())
     }
 
     fn covers(&self, path: &FilePath) -> bool {
-        plan::rank(path, &self.inner.options.prefixes).is_some()
+        plan::rank(path, &self.options.prefixes).is_some()
     }
 
     fn own_list(&self) -> List {
-        self.inner.files.listed(&[])
+        self.files.listed(&[])
     }
 
     async fn watch_list(&self) -> Infallible {
-        let feed = &self.inner.feed;
+        let feed = &self.feed;
         loop {
             feed.after(self.poll_list(feed.is_retrying()).await).await;
         }
@@ -345,29 +319,23 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
 
     /// Long-polls the upstream group for changes to the file list, and applies them.
     async fn poll_list(&self, is_retry: bool) -> Result<(), String> {
-        let mut list = List::clone(&self.inner.list.borrow());
+        let mut list = List::clone(&self.list.borrow());
         let parts = list::parts(list.len());
-        let (mut sharing, knows_rules) = (
-            self.inner.files.inner.sharing.subscribe(),
-            self.inner.files.inner.group.is_current(),
-        );
+        let mut sharing = self.files.inner.sharing.subscribe();
+        let knows_rules = self.files.inner.group.is_current();
         let request = self.list_request(&list, parts, is_retry);
-        let asked = self
-            .inner
-            .link
-            .ask(0, request, Some(self.bytes_to_fetch(&list)))
-            .await;
+        let asked = self.link.ask(0, request, Some(self.bytes_to_fetch(&list))).await;
         let mut replies = asked.map_err(|error| error.to_string())?;
         let first = tokio::select! {
             first = replies.next() => first,
             // Restart the long poll, so that its next request tells the upstream member that this cache is complete.
-            () = self.inner.complete.notified() => return Ok(()),
+            () = self.complete.notified() => return Ok(()),
             Ok(()) = sharing.changed() => return Ok(()),
         };
         let head = match first {
             Some(Ok(message)) => message,
             Some(Err(error)) => {
-                self.inner.link.turn();
+                self.link.turn();
                 return Err(error.to_string());
             }
             None => return Err("the response ended early".to_owned()),
@@ -381,7 +349,10 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         let is_suspect = !is_empty(&list) && self.is_unrelated(index, group);
         let (mut heard, mut has_files) = (Ok(()), false);
         while let Some(message) = replies.next().await {
-            match decode_part(message) {
+            match message
+                .map_err(|error| error.0)
+                .and_then(|message| decode::<Part>(&message))
+            {
                 Ok(part) => {
                     has_files |= part.files.iter().any(|(path, _)| self.covers(path));
                     list::replace(&mut list, part, parts);
@@ -396,32 +367,32 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         if is_suspect && !has_files {
             heard.clone()?;
             if is_empty(&list) {
-                return Err(self.inner.link.refuse_empty_group());
+                return Err(self.link.refuse_empty_group());
             }
         }
-        self.inner.link.accept_group(group);
+        self.link.accept_group(group);
         self.expect_rules(&list, knows_rules, stamp)?;
         self.take_list(list, index);
-        self.inner.cache.lock().has_list |= heard.is_ok();
+        self.cache.lock().has_list |= heard.is_ok();
         heard
     }
 
     /// Fails if `list` must wait for the group's rules. `knew_rules` is whether this cache had rules at its request.
     fn expect_rules(&self, list: &List, knew_rules: bool, stamp: &[u8]) -> Result<(), String> {
-        let known = &self.inner.list;
+        let known = &self.list;
         // The group withholds protected files from a cache without rules, which does not mean that they are gone.
         if !knew_rules && known.borrow().keys().any(|path| !list.contains_key(path)) {
             return Err("this edge cache removes no file until it has its group's rules".to_owned());
         }
         // Removals do not wait, because the awaited configuration may lack the rules of the removed files.
-        self.inner.files.expect_config(stamp).inspect_err(|_| {
+        self.files.expect_config(stamp).inspect_err(|_| {
             known.send_modify(|known| Arc::make_mut(known).retain(|path, _| list.contains_key(path)));
         })
     }
 
     fn list_request(&self, list: &List, parts: usize, is_retry: bool) -> Bytes {
         let mut known = list::digests(list, parts);
-        if list.is_empty() && !self.inner.cache.lock().has_connected {
+        if list.is_empty() && !self.cache.lock().has_connected {
             // Force an immediate response. If the upstream group is empty too, the first poll would otherwise wait a
             // minute.
             known.fill(NO_DIGEST);
@@ -433,7 +404,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             prefixes: Vec::new(),
             known,
         });
-        self.inner.files.marked(request)
+        self.files.marked(request)
     }
 
     fn bytes_to_fetch(&self, list: &List) -> u64 {
@@ -446,41 +417,41 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
 
     /// Accepts the group's file list as of its log index `index`.
     fn take_list(&self, list: List, index: u64) {
-        self.inner.feed.note_data();
-        self.inner.list.send_if_modified(|known| {
+        self.feed.note_data();
+        self.list.send_if_modified(|known| {
             let is_new = **known != list;
             if is_new {
                 *known = Arc::new(list);
             }
             is_new
         });
-        let mut cache = self.inner.cache.lock();
+        let mut cache = self.cache.lock();
         (cache.index, cache.is_behind, cache.has_connected) = (index, false, true);
     }
 
     /// Whether the file list comes from an unrelated group: neither the group that this cache has mirrored, nor one
     /// restored from it. If either UUID is unknown, a log index that went backwards indicates an unrelated group.
     fn is_unrelated(&self, index: u64, group: Option<Uuid>) -> bool {
-        match (self.inner.link.followed_group(), group) {
+        match (self.link.followed_group(), group) {
             (Some(followed), Some(group)) => !same_lineage(followed, group),
-            _ => index < self.inner.cache.lock().index.max(1),
+            _ => index < self.cache.lock().index.max(1),
         }
     }
 
     /// Whether to ignore this response because it is older than the accepted list, as happens when a lagging member
     /// responds. A second older response in a row is accepted: the group was probably bootstrapped again.
     fn is_behind(&self, index: u64) -> bool {
-        let mut cache = self.inner.cache.lock();
+        let mut cache = self.cache.lock();
         let is_older = index < cache.index;
         !std::mem::replace(&mut cache.is_behind, is_older) && is_older
     }
 
     async fn keep_fetching(&self) -> Infallible {
-        let mut list = self.inner.list.subscribe();
+        let mut list = self.list.subscribe();
         let mut running = FuturesUnordered::new();
         let mut under_way = BTreeSet::new();
         let mut changes = PendingChanges::new(Arc::new(self.own_list()));
-        let (files, mut sharing) = (&self.inner.files, self.inner.files.inner.sharing.subscribe());
+        let (files, mut sharing) = (&self.files, self.files.inner.sharing.subscribe());
         loop {
             let (known, own) = (list.borrow_and_update().clone(), self.own_list());
             changes.record(&known, Instant::now());
@@ -491,13 +462,13 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             let names = known
                 .keys()
                 .filter(|path| !own.contains_key(*path) || !self.covers(path));
-            let is_whole = self.inner.cache.lock().has_list;
-            self.inner.uncached.note(names.cloned().collect(), is_whole).await;
+            let is_whole = self.cache.lock().has_list;
+            self.uncached.note(names.cloned().collect(), is_whole).await;
             let mut plan = self.plan(&known, &own);
-            let deferred = changes.defer(&mut plan, &own, self.inner.options.bytes_max, Instant::now());
+            let deferred = changes.defer(&mut plan, &own, self.options.bytes_max, Instant::now());
             let _pins: Vec<_> = deferred
                 .into_iter()
-                .map(|content| self.inner.files.pin(content))
+                .map(|content| self.files.pin(content))
                 .collect();
             let fetch = self.apply_plan(&known, plan).await;
             for (content, size) in fetch {
@@ -514,42 +485,29 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
                 }
                 _ = list.changed() => {}
                 () = files.await_local(changes::has_orders), if !is_ordered && changes.are_waiting() => {}
-                () = self.inner.missed.notified() => {}
+                () = self.missed.notified() => {}
                 () = sleep(RECHECK_EVERY) => {}
             }
         }
     }
 
     fn plan(&self, list: &List, own: &List) -> Plan {
-        let Inner {
-            files,
-            options,
-            cache,
-            ..
-        } = &*self.inner;
-        let options = plan::CachePolicy {
-            prefixes: &options.prefixes,
-            bytes_max: options.bytes_max,
-            asked: &cache.lock().asked,
+        let policy = plan::CachePolicy {
+            prefixes: &self.options.prefixes,
+            bytes_max: self.options.bytes_max,
+            asked: &self.cache.lock().asked,
         };
-        let is_here = |content: &ContentHash, size| files.inner.store.size(content) == Some(size);
-        plan(list, own, &options, is_here)
+        let is_here = |content: &ContentHash, size| self.files.inner.store.size(content) == Some(size);
+        plan(list, own, &policy, is_here)
     }
 
     /// Commits the files whose content has arrived and removes obsolete files. Returns the content still to be fetched,
     /// most urgent first.
     async fn apply_plan(&self, list: &List, plan: Plan) -> Vec<(ContentHash, u64)> {
-        let Plan {
-            enter,
-            remove,
-            fetch,
-            left_out,
-            ..
-        } = plan;
-        let files = &self.inner.files;
-        let lacking: BTreeMap<_, _> = fetch.iter().copied().collect();
+        let files = &self.files;
+        let lacking: BTreeMap<_, _> = plan.fetch.iter().copied().collect();
         // Keep all partial downloads until the upstream list has arrived: any of them may still be needed.
-        let has_list = self.inner.cache.lock().has_list;
+        let has_list = self.cache.lock().has_list;
         let unfinished = files
             .inner
             .store
@@ -560,30 +518,30 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
                 "could not delete obsolete partial downloads"
             );
         }
-        let (entered, removed) = (enter.len(), remove.len());
-        if let Err(error) = files.enter(enter, remove).await {
+        let (entered, removed) = (plan.enter.len(), plan.remove.len());
+        if let Err(error) = files.enter(plan.enter, plan.remove).await {
             tracing::warn!(%error, "could not update the cached files; this edge cache may serve outdated ones");
         } else if entered + removed > 0 {
             tracing::info!(entered, removed, "cached files updated from the upstream group");
         }
-        let mut cache = self.inner.cache.lock();
+        let mut cache = self.cache.lock();
         let is_awaited = |path: &FilePath| {
             list.get(path)
                 .is_some_and(|file| lacking.contains_key(&file.content))
         };
         cache.asked.retain(is_awaited);
-        cache.left_out = left_out;
+        cache.left_out = plan.left_out;
         if lacking.is_empty() && !cache.lacking.is_empty() {
-            self.inner.complete.notify_one();
+            self.complete.notify_one();
         }
         if std::mem::replace(&mut cache.lacking, lacking).is_empty() {
             cache.advanced_at = Some(Instant::now());
         }
-        fetch
+        plan.fetch
     }
 
     fn is_wanted(&self, content: &ContentHash) -> bool {
-        self.inner.cache.lock().lacking.contains_key(content)
+        self.cache.lock().lacking.contains_key(content)
     }
 
     /// Fetches content, retrying after failures, until it is stored or no longer needed.
@@ -592,11 +550,11 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         while self.is_wanted(&content) {
             match self.advance(&mut begun, &mut wait, (content, size)).await {
                 Ok(()) => break,
-                Err(DownloadError::FileUpstream(why)) => {
+                Err(PullError::Peer(why)) => {
                     tracing::debug!(%content, why, "content download is incomplete; retrying");
                     sleep(RETRY_AFTER).await;
                 }
-                Err(DownloadError::Disk(error)) => {
+                Err(PullError::Disk(error)) => {
                     tracing::warn!(%content, error = error_chain(&error), "could not write fetched content to disk; retrying");
                     sleep(DISK_RETRY_AFTER).await;
                 }
@@ -611,24 +569,22 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         begun: &mut Option<BlobWriter>,
         wait: &mut NeighbourWait,
         (content, size): (ContentHash, u64),
-    ) -> Result<(), DownloadError> {
-        let store = &self.inner.files.inner.store;
+    ) -> Result<(), PullError> {
+        let store = &self.files.inner.store;
         let mut writer = match begun.take() {
             Some(writer) => writer,
-            None => store
-                .writer_on(content, size)
-                .await
-                .map_err(DownloadError::Disk)?,
+            None => store.writer_on(content, size).await?,
         };
-        match self.pull(&mut writer, wait, (content, size)).await {
-            Ok(()) => writer.commit().await.map(drop).map_err(DownloadError::Disk),
-            Err(DownloadError::FileUpstream(why)) => {
-                writer.flush().await.map_err(DownloadError::Disk)?;
+        let pulled = self.pull(&mut writer, wait, (content, size)).await;
+        match &pulled {
+            Ok(()) => _ = writer.commit().await?,
+            Err(PullError::Peer(_)) => {
+                writer.flush().await?;
                 *begun = Some(writer);
-                Err(DownloadError::FileUpstream(why))
             }
-            Err(disk) => Err(disk),
+            Err(PullError::Disk(_)) => {}
         }
+        pulled
     }
 
     async fn pull(
@@ -636,7 +592,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         writer: &mut BlobWriter,
         wait: &mut NeighbourWait,
         (content, size): (ContentHash, u64),
-    ) -> Result<(), DownloadError> {
+    ) -> Result<(), PullError> {
         let offset = writer.size();
         if offset == size {
             return Ok(());
@@ -650,21 +606,19 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             None => (self.request_from_group(request, (content, size)).await?, true),
         };
         while writer.size() < size {
-            let chunk = next(&mut replies).await?;
+            let chunk = await_message(&mut replies).await?;
             if chunk.len() as u64 > size - writer.size() {
-                return Err(DownloadError::FileUpstream(
-                    "the peer sent more data than the size of the content".to_owned(),
-                ));
+                return Err("the peer sent more data than the size of the content"
+                    .to_owned()
+                    .into());
             }
             if is_far {
-                self.inner.rate_limiter.take(chunk.len()).await;
+                self.rate_limiter.take(chunk.len()).await;
             }
-            writer.write(chunk).await.map_err(DownloadError::Disk)?;
+            writer.write(chunk).await?;
             self.note_progress();
             if !self.is_wanted(&content) {
-                return Err(DownloadError::FileUpstream(
-                    "the content is no longer needed".to_owned(),
-                ));
+                return Err("the content is no longer needed".to_owned().into());
             }
         }
         Ok(())
@@ -678,9 +632,9 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         request: &Bytes,
         wait: &mut NeighbourWait,
         (content, size): (ContentHash, u64),
-    ) -> Result<Option<ReplyStream>, DownloadError> {
+    ) -> Result<Option<ReplyStream>, PullError> {
         let mut may_start = false;
-        for (neighbour, is_before) in self.inner.near.in_order(&content) {
+        for (neighbour, is_before) in self.near.in_order(&content) {
             let bytes = match ask(&neighbour.link, 0, request.clone()).await {
                 Ok((ContentResponse::Found { size: found }, replies)) if found == size => {
                     return Ok(Some(replies));
@@ -697,15 +651,15 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             };
             if wait.should_wait(bytes, Instant::now()) {
                 self.note_progress();
-                return Err(DownloadError::FileUpstream(
-                    "another cache at this site is fetching the content".to_owned(),
-                ));
+                return Err("another cache at this site is fetching the content"
+                    .to_owned()
+                    .into());
             }
         }
         if may_start && wait.should_wait(0, Instant::now()) {
-            return Err(DownloadError::FileUpstream(
-                "waiting for another cache at this site to fetch the content".to_owned(),
-            ));
+            return Err("waiting for another cache at this site to fetch the content"
+                .to_owned()
+                .into());
         }
         Ok(None)
     }
@@ -715,19 +669,17 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         &self,
         request: Bytes,
         (content, size): (ContentHash, u64),
-    ) -> Result<ReplyStream, DownloadError> {
+    ) -> Result<ReplyStream, PullError> {
         let lane = match size {
             LARGE_BYTES.. => 1 + usize::from(content.0[0]) % LARGE_LANES,
             _ => 0,
         };
-        match ask(&self.inner.link, lane, request).await? {
+        match ask(&self.link, lane, request).await? {
             (ContentResponse::Found { size: found }, replies) if found == size => Ok(replies),
             // That member may still be fetching the content itself, so try another one.
             (other, _) => {
-                self.inner.link.turn();
-                Err(DownloadError::FileUpstream(format!(
-                    "the upstream member does not have the content: {other:?}"
-                )))
+                self.link.turn();
+                Err(format!("the upstream member does not have the content: {other:?}").into())
             }
         }
     }
@@ -738,22 +690,9 @@ async fn ask(
     link: &impl FileUpstream,
     lane: usize,
     request: Bytes,
-) -> Result<(ContentResponse, ReplyStream), DownloadError> {
-    let asked = link.ask(lane, request, None).await;
-    let mut replies = asked.map_err(|error| DownloadError::FileUpstream(error.to_string()))?;
-    let head = next(&mut replies).await?;
-    Ok((
-        decode_response(&head).map_err(DownloadError::FileUpstream)?,
-        replies,
-    ))
-}
-
-/// Reads the next message of a response. The end of the stream is an error.
-async fn next(replies: &mut ReplyStream) -> Result<Bytes, DownloadError> {
-    match replies.next().await {
-        Some(message) => message.map_err(|error| DownloadError::FileUpstream(error.to_string())),
-        None => Err(DownloadError::FileUpstream("the response ended early".to_owned())),
-    }
+) -> Result<(ContentResponse, ReplyStream), String> {
+    let mut replies = link.ask(lane, request, None).await.map_err(|error| error.0)?;
+    Ok((decode(&await_message(&mut replies).await?)?, replies))
 }
 
 impl<G: Group> FilesOf<G> {
@@ -767,31 +706,17 @@ impl<G: Group> FilesOf<G> {
     /// Commits `files`, whose content must be on the local disk, and removes `remove`. Valid only in a single-member
     /// group, because the content is not replicated.
     async fn enter(&self, files: Vec<NewFile>, remove: Vec<FilePath>) -> Result<(), ProposeError> {
-        for files in files.chunks(FILES_PER_ENTRY_MAX) {
-            let put = Command::Put {
-                files: files.to_vec(),
-                // The cache plan has already enforced its own limits.
-                files_max: u32::MAX,
-                content_bytes_max: u64::MAX,
-            };
-            self.inner.group.propose(put).await?;
+        // The cache plan has already enforced its own limits.
+        let limits = FileLimits {
+            files_max: u32::MAX,
+            content_bytes_max: u64::MAX,
+        };
+        for files in files.chunks(FILES_PER_ENTRY_MAX).map(<[_]>::to_vec) {
+            self.inner.group.propose(Command::Put { files, limits }).await?;
         }
         for path in remove {
             self.inner.group.propose(Command::Remove { path }).await?;
         }
         Ok(())
     }
-}
-
-impl<G: Group, L> Clone for Cache<G, L> {
-    fn clone(&self) -> Self {
-        Self {
-            inner: Arc::clone(&self.inner),
-        }
-    }
-}
-
-pub(super) fn decode_part(message: Result<Bytes, AskError>) -> Result<Part, String> {
-    postcard::from_bytes(&message.map_err(|error| error.to_string())?)
-        .map_err(|error| format!("could not decode the file list: {error}"))
 }

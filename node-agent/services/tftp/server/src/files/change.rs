@@ -4,20 +4,17 @@
 //! so that no file names one that is missing.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 
-use base::error_chain;
 use bytes::Bytes;
 use futures::Stream;
-use replication::{Leadership, NodeId};
+use replication::{NodeId, ProposeError};
 use serde::{Deserialize, Serialize};
 use tftp_core::path::FilePath;
-use tftp_core::state::{Command, ContentHash, NewFile, Outcome};
-use tokio::time::timeout;
+use tftp_core::state::{Actor, Command, ContentHash, NewFile, Outcome, SourceChange};
 
-use super::forward::{DeclineKind, Declined, LEADER_WAIT};
-use super::peer::{ContentResponse, Request, encode_request, next_response};
-use super::{ExpectedContent, FileLimits, FilesOf, Group, Pin, PutError, PutMode};
+use super::forward::{DeclineKind, Declined};
+use super::peer::{ContentResponse, Handled, Request};
+use super::{BodyError, ExpectedContent, FilesOf, Group, Pin, PutError, PutMode};
 
 /// Maximum number of files in one log entry. With the longest names, it then has a third of the largest allowed size.
 pub const FILES_PER_ENTRY_MAX: usize = 10_000;
@@ -88,7 +85,7 @@ impl<'a, G: Group> StagedChange<'a, G> {
     pub fn add_known(&mut self, path: &FilePath, content: ContentHash) -> Result<bool, PutError> {
         let _pin = self.files.pin(content);
         let size = self.files.inner.store.size(&content);
-        let recorded = self.files.inner.group.local(|state| state.content_size(&content));
+        let recorded = self.files.local(|state| state.content_size(&content));
         match size.filter(|size| recorded.is_none_or(|recorded| recorded == *size)) {
             Some(size) => self.push(path, (content, size)).map(|()| true),
             None => Ok(false),
@@ -99,29 +96,25 @@ impl<'a, G: Group> StagedChange<'a, G> {
     ///
     /// # Errors
     /// See [`PutError`]. The change stays as it was.
-    pub async fn add<S, E>(
+    pub async fn add(
         &mut self,
         path: &FilePath,
-        bytes: S,
+        bytes: impl Stream<Item = Result<Bytes, impl Into<BodyError>>> + Send,
         expected: ExpectedContent,
-    ) -> Result<(), PutError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send,
-        E: Into<Box<dyn Error + Send + Sync>>,
-    {
+    ) -> Result<(), PutError> {
         let files = self.files;
         if let Some(size) = expected.size.filter(|_| self.new_bytes > 0) {
             self.check_bytes(size)?;
         }
-        let staged = files
+        let (staged, _permit) = files
             .stage(path, bytes, expected, PutMode::Of(&self.source))
             .await?;
-        self.push(path, staged.stored)
+        self.push(path, (staged.content, staged.size))
     }
 
     /// Checks the limits for each file, because the commit could only refuse all files together.
     fn push(&mut self, path: &FilePath, (content, size): (ContentHash, u64)) -> Result<(), PutError> {
-        let (exists, count, is_referenced) = self.files.inner.group.local(|state| {
+        let (exists, count, is_referenced) = self.files.local(|state| {
             let is_referenced = state.content_size(&content).is_some();
             (state.lookup(path).is_some(), state.files().len(), is_referenced)
         });
@@ -183,18 +176,20 @@ impl<'a, G: Group> StagedChange<'a, G> {
             if put.is_empty() && remove.is_empty() {
                 return Ok(());
             }
+            let removals = Vec::from_iter(remove.iter().filter(|_| put.is_empty()).cloned());
             let change = Change {
                 source: self.source.clone(),
                 holder: group.id(),
                 put,
                 remove,
             };
-            match self.files.change_via_leader(change.clone()).await {
+            match self.files.via_leader(&Request::ChangeFrom(change)).await {
                 // A full disk still has room for the small entries of single removals.
-                Err(declined) if declined.kind == DeclineKind::NoRoom && change.put.is_empty() => {
-                    for path in change.remove {
-                        let removed = self.files.remove_anywhere(&change.source, path).await;
-                        removed.map_err(failed)?;
+                Err(declined) if declined.kind == DeclineKind::NoRoom && !removals.is_empty() => {
+                    for path in removals {
+                        self.files
+                            .via_leader(&Request::RemoveFrom(self.source.clone(), path))
+                            .await?;
                     }
                 }
                 committed => committed?,
@@ -204,50 +199,32 @@ impl<'a, G: Group> StagedChange<'a, G> {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// Has the leader commit `change`, and waits until this member has applied the entry.
-    async fn change_via_leader(&self, change: Change) -> Result<(), Declined> {
-        let role = *self.inner.group.leadership().borrow();
-        let Leadership::Follower { leader } = role else {
-            return self.commit_change(change).await.map(drop);
-        };
-        self.request_change(leader, &Request::ChangeFrom(change)).await
+    /// Changes what the group knows about a source. Works on any member.
+    pub async fn record(&self, source: &str, change: SourceChange) -> Result<(), Declined> {
+        self.via_leader(&Request::Record(source.to_owned(), change)).await
     }
 
-    /// Sends a request to the leader, and waits until this member has applied the resulting entry.
-    pub(super) async fn request_change(
-        &self,
-        leader: Option<NodeId>,
-        request: &Request,
-    ) -> Result<(), Declined> {
-        let (leader, request) = (leader.ok_or_else(Declined::no_leader)?, encode_request(request));
-        let mut replies = self.ask(leader, request).await.map_err(failed)?;
-        loop {
-            match next_response(&mut replies).await.map_err(failed)? {
-                ContentResponse::Working => {}
-                ContentResponse::Changed { index } => {
-                    let mut applied = self.inner.group.applied();
-                    // The change is committed even if this wait times out.
-                    timeout(LEADER_WAIT, applied.wait_for(|applied| *applied >= index))
-                        .await
-                        .ok();
-                    return Ok(());
-                }
-                ContentResponse::Declined(declined) => return Err(declined),
-                other => return Err(failed(format!("unexpected response {other:?}"))),
-            }
+    /// Handles [`Request::Record`] on the leader.
+    pub(super) async fn handle_record(self, source: String, change: SourceChange) -> Handled {
+        let proposed = self.inner.group.propose(Command::Source { source, change }).await;
+        match proposed.map_err(PutError::Propose)? {
+            Outcome::Put { version, .. } => Ok(ContentResponse::Changed { index: version }),
+            _ => Err(PutError::Propose(ProposeError::OutcomeUnknown).into()),
         }
+    }
+
+    /// Handles [`Request::RemoveFrom`] on the leader. A file that is already gone is no error.
+    pub(super) async fn handle_remove(self, source: String, path: FilePath) -> Handled {
+        Ok(match self.remove(path, Actor::Source(source)).await {
+            Ok(_) => ContentResponse::Removed,
+            Err(error) => ContentResponse::Failed {
+                reason: format!("could not commit the removal to the Raft log: {error}"),
+            },
+        })
     }
 
     /// Handles [`Request::ChangeFrom`] on the leader.
-    pub(super) async fn handle_change(&self, change: Change) -> ContentResponse {
-        match self.commit_change(change).await {
-            Ok(index) => ContentResponse::Changed { index },
-            Err(declined) => ContentResponse::Declined(declined),
-        }
-    }
-
-    /// Returns the log index of the change. Leader only.
-    async fn commit_change(&self, change: Change) -> Result<u64, Declined> {
+    pub(super) async fn handle_change(self, change: Change) -> Handled {
         let Change {
             source,
             holder,
@@ -257,31 +234,18 @@ impl<G: Group> FilesOf<G> {
         self.check_leads()?;
         let _pins: Vec<_> = put.iter().map(|file| self.pin(file.content)).collect();
         for file in &put {
-            let obtained = self.obtain(file.content, Some(file.size), Some(holder)).await;
-            obtained.map_err(|error| failed(error_chain(&error)))?;
+            self.obtain(file.content, Some(file.size), Some(holder)).await?;
         }
         let _accepted = self.review(&put, &remove, PutMode::Of(&source)).await?;
         self.replicate_all(&put).await?;
-        let FileLimits {
-            files_max,
-            content_bytes_max,
-        } = self.limits();
-        let actor = PutMode::Of(&source).actor(self.inner.group.format());
+        let (actor, limits) = (Actor::Source(source.clone()), self.limits());
         let command = Command::ChangeFrom {
             source,
             put,
             remove,
-            files_max,
-            content_bytes_max,
+            limits,
         };
-        match self.propose_by(actor, command).await.map_err(PutError::Propose)? {
-            Outcome::Put { version, .. } => Ok(version),
-            Outcome::TooManyFiles => Err(PutError::TooManyFiles { files_max }.into()),
-            _ => Err(self.too_large().into()),
-        }
+        let (index, _) = self.propose_put(actor, command).await?;
+        Ok(ContentResponse::Changed { index })
     }
-}
-
-fn failed(reason: String) -> Declined {
-    Declined::new(DeclineKind::Failed, reason)
 }

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryFutureExt as _};
-use replication::{AskError, Leadership, ReplyStream};
+use replication::{AskError, ReplyStream};
 use tftp_core::path::FilePath;
 use tftp_core::state::ContentHash;
 
-use super::cache::{NO_DIGEST, decode_part};
-use super::list::List;
-use super::peer::{Request, decode_listed, encode_request};
+use super::cache::NO_DIGEST;
+use super::list::{List, Part};
+use super::peer::{Request, await_message, decode, decode_listed, encode_request};
 use super::{FilesOf, Group};
 
 impl<G: Group> FilesOf<G> {
@@ -26,10 +26,7 @@ impl<G: Group> FilesOf<G> {
         let is_current =
             |(path, content): &(FilePath, _)| list.get(path).map(|file| file.content) == *content;
         let why = "the group has changed a file that this copy still has in its former version";
-        read.iter()
-            .all(is_current)
-            .then_some(())
-            .ok_or_else(|| why.to_owned())
+        read.iter().all(is_current).then_some(()).ok_or(why.to_owned())
     }
 
     async fn list_of_group(&self, prefixes: Vec<String>) -> Result<List, String> {
@@ -40,25 +37,17 @@ impl<G: Group> FilesOf<G> {
             Some(upstream) => (upstream.ask)(request).await.map_err(|error| error.to_string())?,
             None => self.handle_request(&request),
         };
-        let ended = "the response ended early";
-        decode_listed(
-            &replies
-                .next()
-                .await
-                .ok_or(ended)?
-                .map_err(|error| error.to_string())?,
-        )?;
-        let only_bucket = decode_part(replies.next().await.ok_or(ended)?)?;
+        decode_listed(&await_message(&mut replies).await?)?;
+        let only_bucket: Part = decode(&await_message(&mut replies).await?)?;
         Ok(List::from_iter(only_bucket.files))
     }
 
-    /// The leader's response to `request`; `None` if this member leads. A follower's own state may be seconds old.
-    pub(super) fn forward_to_leader(&self, request: &[u8]) -> Option<ReplyStream> {
-        let Leadership::Follower { leader } = *self.inner.group.leadership().borrow() else {
-            return None;
+    /// The leader's response to `request`.
+    pub(super) fn forward_to_leader(self, request: Bytes) -> ReplyStream {
+        let asked = async move {
+            self.ask(self.leader().ok_or("the group has no leader")?, request)
+                .await
         };
-        let (files, request) = (self.clone(), Bytes::copy_from_slice(request));
-        let asked = async move { files.ask(leader.ok_or("the group has no leader")?, request).await };
-        Some(asked.map_err(AskError).try_flatten_stream().boxed())
+        asked.map_err(AskError).try_flatten_stream().boxed()
     }
 }

@@ -1,4 +1,4 @@
-//! Errors of putting, removing and reading files.
+//! Errors of putting and reading files.
 
 use std::collections::BTreeSet;
 
@@ -77,17 +77,6 @@ pub enum PutError {
     /// This member is not the leader, or the proposal failed. After [`ProposeError::OutcomeUnknown`] the put may still
     /// have succeeded.
     #[error("could not commit the file to the Raft log")]
-    Propose(#[source] ProposeError),
-}
-
-/// Why a removal failed.
-#[derive(Debug, thiserror::Error)]
-pub enum RemoveError {
-    /// There is no such file.
-    #[error("there is no file {0}")]
-    NotFound(FilePath),
-    /// The proposal failed; see [`PutError::Propose`].
-    #[error("could not commit the removal to the Raft log")]
     Propose(#[source] ProposeError),
 }
 

@@ -1,6 +1,5 @@
 //! Lets any member accept a put: the member stores the content, then asks the leader to commit the file.
 
-use std::error::Error;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::time::Duration;
@@ -8,18 +7,18 @@ use std::time::Duration;
 use base::error_chain;
 use bytes::Bytes;
 use futures::Stream;
-use replication::{Leadership, NodeId, ProposeError};
+use replication::ProposeError;
 use serde::{Deserialize, Serialize};
 use tftp_core::path::FilePath;
 use tftp_core::state::{ContentHash, FileVersion, NewFile};
 use tokio::time::{sleep, timeout};
 
-use super::peer::{ContentResponse, Request, encode_request, next_response};
-use super::{ExpectedContent, FilesOf, Group, PutError, PutMode, RemoveError, SENDERS_FORMAT};
+use super::peer::{ContentResponse, Handled, Request, encode_request, unexpected};
+use super::{BodyError, ExpectedContent, FetchError, FilesOf, Group, PutError, PutMode, SENDERS_FORMAT};
 use crate::content::ContentError;
 
 /// How long a member waits for a leader to accept a file. It covers several elections.
-pub(super) const LEADER_WAIT: Duration = Duration::from_secs(15);
+const LEADER_WAIT: Duration = Duration::from_secs(15);
 /// Delay before the request to the leader is retried.
 const LEADER_RETRY: Duration = Duration::from_millis(200);
 
@@ -76,9 +75,14 @@ impl Declined {
         )
     }
 
-    /// Whether to retry once a leader is available.
-    fn is_retryable(&self) -> bool {
-        self.kind == DeclineKind::NoLeader
+    pub(super) fn failed(reason: String) -> Self {
+        Self::new(DeclineKind::Failed, reason)
+    }
+}
+
+impl From<FetchError> for Declined {
+    fn from(error: FetchError) -> Self {
+        Self::failed(error_chain(&error))
     }
 }
 
@@ -104,37 +108,17 @@ impl From<PutError> for Declined {
 impl<G: Group> FilesOf<G> {
     /// Like [`FilesOf::put`], but works on any member and waits out an election. On success the file is also visible in
     /// this member's state.
-    pub async fn put_via_leader<S, E>(
+    pub async fn put_via_leader(
         &self,
         path: FilePath,
-        bytes: S,
+        bytes: impl Stream<Item = Result<Bytes, impl Into<BodyError>>> + Send,
         declared: Option<u64>,
         (overwrite, sender): (bool, IpAddr),
-    ) -> Result<FileVersion, Declined>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send,
-        E: Into<Box<dyn Error + Send + Sync>>,
-    {
-        let expected = ExpectedContent::size(declared);
-        let kept = self
-            .stage(
-                &path,
-                bytes,
-                expected,
-                PutMode::unless_exists(overwrite, Some(sender)),
-            )
-            .await?;
-        let (content, size) = kept.stored;
-        self.commit_via_leader(NewFile { path, content, size }, (overwrite, sender))
-            .await
-    }
-
-    /// Has the leader commit a file, whose content the caller keeps pinned on this member.
-    async fn commit_via_leader(
-        &self,
-        NewFile { path, content, size }: NewFile,
-        (overwrite, sender): (bool, IpAddr),
     ) -> Result<FileVersion, Declined> {
+        let expected = ExpectedContent::size(declared);
+        let mode = PutMode::unless_exists(overwrite, Some(sender));
+        let (staged, _permit) = self.stage(&path, bytes, expected, mode).await?;
+        let (content, size) = (staged.content, staged.size);
         let file = ForwardedPut {
             path,
             content,
@@ -144,14 +128,9 @@ impl<G: Group> FilesOf<G> {
         let mut leadership = self.inner.group.leadership();
         let mut wait = pin!(sleep(LEADER_WAIT));
         loop {
-            let role = *leadership.borrow_and_update();
-            let committed = match role {
-                Leadership::Leader { .. } => self.commit_forwarded(&file, file.mode(Some(sender))).await,
-                Leadership::Follower { leader: Some(leader) } => self.commit_at(leader, &file, sender).await,
-                Leadership::Follower { leader: None } => Err(Declined::no_leader()),
-            };
-            match committed {
-                Err(declined) if declined.is_retryable() => tokio::select! {
+            leadership.mark_unchanged();
+            match self.commit_at_leader(&file, sender).await {
+                Err(declined) if declined.kind == DeclineKind::NoLeader => tokio::select! {
                     _ = leadership.changed() => {}
                     () = sleep(LEADER_RETRY) => {}
                     () = &mut wait => return Err(declined),
@@ -161,104 +140,67 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    async fn commit_forwarded(
-        &self,
-        file: &ForwardedPut,
-        mode: PutMode<'_>,
-    ) -> Result<FileVersion, Declined> {
-        let stored = (file.content, file.size);
-        Ok(self.commit_file(file.path.clone(), stored, mode).await?.0)
-    }
-
-    /// Requests that `leader` commit the file, and waits until this member has applied the entry.
-    async fn commit_at(
-        &self,
-        leader: NodeId,
-        file: &ForwardedPut,
-        sender: IpAddr,
-    ) -> Result<FileVersion, Declined> {
+    /// Has the leader commit a file, whose content the caller keeps pinned. Waits until this member has applied the entry.
+    async fn commit_at_leader(&self, file: &ForwardedPut, sender: IpAddr) -> Result<FileVersion, Declined> {
+        let leader = self.leader().ok_or_else(Declined::no_leader)?;
         // Send the content first. That step is idempotent, so it can be retried safely if the leader fails.
-        if let Err(reason) = self.request_hold(leader, file.content, file.size).await {
+        if leader != self.inner.group.id()
+            && let Err(reason) = self.request_hold(leader, file.content, file.size).await
+        {
             tracing::debug!(
                 leader,
                 reason,
                 "could not send an uploaded file to the leader; retrying"
             );
-            return Err(Declined::new(
-                DeclineKind::NoLeader,
-                format!("could not send the file to the leader: {reason}"),
-            ));
+            let reason = format!("could not send the file to the leader: {reason}");
+            return Err(Declined::new(DeclineKind::NoLeader, reason));
         }
-        let outcome_unknown = |reason: String| {
-            let text = format!("it is unknown whether the file was stored ({reason}): upload it again");
-            Declined::new(DeclineKind::Failed, text)
-        };
-        let request = encode_request(&match self.inner.group.format() >= SENDERS_FORMAT {
+        let request = match self.inner.group.format() >= SENDERS_FORMAT {
             true => Request::CommitUpload(file.clone(), sender),
             false => Request::Commit(file.clone()),
-        });
-        let mut replies = self.ask(leader, request).await.map_err(outcome_unknown)?;
-        loop {
-            match next_response(&mut replies).await.map_err(outcome_unknown)? {
-                ContentResponse::Working => {}
-                ContentResponse::Committed(version) => {
-                    let mut applied = self.inner.group.applied();
-                    let here = applied.wait_for(|applied| *applied >= version.version);
-                    // The file is committed even if this wait times out.
-                    timeout(LEADER_WAIT, here).await.ok();
-                    return Ok(version);
-                }
-                ContentResponse::Declined(declined) => return Err(declined),
-                other => return Err(outcome_unknown(format!("unexpected response {other:?}"))),
+        };
+        let reason = match self.call(leader, encode_request(&request)).await {
+            Ok(ContentResponse::Committed(version)) => {
+                self.await_applied(version.version).await;
+                return Ok(version);
             }
+            Ok(ContentResponse::Declined(declined)) => return Err(declined),
+            Ok(other) => unexpected(&other),
+            Err(reason) => reason,
+        };
+        let text = format!("it is unknown whether the file was stored ({reason}): upload it again");
+        Err(Declined::failed(text))
+    }
+
+    /// Has the leader, which may be this member, make a change. Waits until this member has applied the entry.
+    pub(super) async fn via_leader(&self, request: &Request) -> Result<(), Declined> {
+        let leader = self.leader().ok_or_else(Declined::no_leader)?;
+        let response = self.call(leader, encode_request(request)).await;
+        match response.map_err(Declined::failed)? {
+            ContentResponse::Changed { index } => self.await_applied(index).await,
+            ContentResponse::Removed => {}
+            ContentResponse::Declined(declined) => return Err(declined),
+            other => return Err(Declined::failed(unexpected(&other))),
         }
+        Ok(())
+    }
+
+    /// The entry is committed even if this wait times out.
+    async fn await_applied(&self, index: u64) {
+        let mut applied = self.inner.group.applied();
+        drop(timeout(LEADER_WAIT, applied.wait_for(|applied| *applied >= index)).await);
     }
 
     /// Handles [`Request::Commit`] on the leader.
-    pub(super) async fn handle_commit(&self, file: &ForwardedPut, mode: PutMode<'_>) -> ContentResponse {
-        let _pin = self.pin(file.content);
-        if let Err(error) = self.check_leads() {
-            return ContentResponse::Declined(error.into());
-        }
+    pub(super) async fn handle_commit(&self, file: &ForwardedPut, mode: PutMode<'_>) -> Handled {
+        let (path, content, size) = (file.path.clone(), file.content, file.size);
+        let _pin = self.pin(content);
+        self.check_leads()?;
         // The requesting member has already sent the content. Fetch it again if it has disappeared from this disk
         // since.
-        if let Err(error) = self.obtain(file.content, Some(file.size), None).await {
-            return ContentResponse::Declined(Declined::new(DeclineKind::Failed, error_chain(&error)));
-        }
-        match self.commit_forwarded(file, mode).await {
-            Ok(version) => ContentResponse::Committed(version),
-            Err(declined) => ContentResponse::Declined(declined),
-        }
-    }
-
-    /// Like [`FilesOf::remove_from`], on any member. A file that is already gone is no error.
-    pub(super) async fn remove_anywhere(&self, source: &str, path: FilePath) -> Result<(), String> {
-        let role = *self.inner.group.leadership().borrow();
-        let mut response = ContentResponse::Working;
-        if let Leadership::Follower { leader: Some(leader) } = role {
-            let request = encode_request(&Request::RemoveFrom(source.to_owned(), path));
-            let mut replies = self.ask(leader, request).await?;
-            while response == ContentResponse::Working {
-                response = next_response(&mut replies).await?;
-            }
-        } else {
-            response = self.handle_remove(source, path).await;
-        }
-        match response {
-            ContentResponse::Removed => Ok(()),
-            ContentResponse::Failed { reason } => Err(reason),
-            other => Err(format!("unexpected response {other:?}")),
-        }
-    }
-
-    /// Handles [`Request::RemoveFrom`] on the leader.
-    pub(super) async fn handle_remove(&self, source: &str, path: FilePath) -> ContentResponse {
-        match self.remove_from(source, path).await {
-            Ok(()) | Err(RemoveError::NotFound(_)) => ContentResponse::Removed,
-            Err(error) => ContentResponse::Failed {
-                reason: error_chain(&error),
-            },
-        }
+        self.obtain(content, Some(size), None).await?;
+        let (version, _) = self.commit_file(NewFile { path, content, size }, mode).await?;
+        Ok(ContentResponse::Committed(version))
     }
 }
 
@@ -266,7 +208,7 @@ impl<G: Group> FilesOf<G> {
 mod tests {
     use super::*;
     use crate::files::change::Change;
-    use crate::files::peer::encode_response;
+    use crate::files::peer::encode;
 
     /// Members of different versions exchange these messages during a rolling upgrade.
     #[test]
@@ -288,10 +230,7 @@ mod tests {
             version: 7,
             modified_unix_ms: 1,
         });
-        assert_eq!(
-            hex::encode(encode_response(&committed)),
-            format!("07{aa}ac020701")
-        );
+        assert_eq!(hex::encode(encode(&committed)), format!("07{aa}ac020701"));
         let change = Request::ChangeFrom(Change {
             source: "s".to_owned(),
             holder: 2,
@@ -307,10 +246,10 @@ mod tests {
             format!("0107017302010161{aa}ac02010162")
         );
         assert_eq!(
-            hex::encode(encode_response(&ContentResponse::Changed { index: 7 })),
+            hex::encode(encode(&ContentResponse::Changed { index: 7 })),
             "0a07"
         );
         let declined = ContentResponse::Declined(Declined::new(DeclineKind::NoRoom, "no"));
-        assert_eq!(hex::encode(encode_response(&declined)), "0801026e6f");
+        assert_eq!(hex::encode(encode(&declined)), "0801026e6f");
     }
 }

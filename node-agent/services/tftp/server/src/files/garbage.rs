@@ -108,7 +108,7 @@ impl<G: Group> FilesOf<G> {
     pub(super) fn give_way(&self, mut trash: Vec<BlobKey>, bytes: u64) {
         let mut freed = 0;
         if bytes > 0 && !trash.is_empty() {
-            let newest_ids: BTreeMap<_, _> = self.inner.group.local(|state| {
+            let newest_ids: BTreeMap<_, _> = self.local(|state| {
                 state
                     .trash_after(0)
                     .map(|(id, old)| (old.file.content, id))
@@ -134,7 +134,7 @@ impl<G: Group> FilesOf<G> {
     fn delete_if_idle(&self, key: BlobKey) -> u64 {
         // Hold the lock until the blob is deleted, so that no task can pin it between the check and the deletion.
         let pins = self.inner.pins.lock();
-        let is_used = self.inner.group.local(|state| match key {
+        let is_used = self.local(|state| match key {
             BlobKey::Raw(hash) => state.content_size(&hash).is_some(),
             BlobKey::Netascii(hash) => state.netascii_contents().any(|used| used == hash),
         });

@@ -103,11 +103,7 @@ impl Group for Replica<TftpState> {
     fn propose(&self, command: Command) -> impl Future<Output = Result<Outcome, ProposeError>> + Send {
         Self::propose(self, command)
     }
-    fn ask(
-        &self,
-        peer: NodeId,
-        request: Bytes,
-    ) -> impl Future<Output = Result<ReplyStream, AskError>> + Send {
-        Self::ask(self, peer, request)
+    async fn ask(&self, peer: NodeId, request: Bytes) -> Result<ReplyStream, AskError> {
+        Self::ask(self, peer, request).await
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! An entry that cannot be served never fails the scan: it is reported as skipped, with the reason.
 
-use std::collections::BTreeMap;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -103,10 +102,7 @@ pub fn import(dir: &Path) -> Result<Import, ImportError> {
     };
     let mut walk = Walk {
         root,
-        files: BTreeMap::new(),
-        skipped: Vec::new(),
-        unread: Vec::new(),
-        loops: 0,
+        found: Import::default(),
     };
     let mut waiting = vec![Rc::new(first)];
     let mut directories = 0;
@@ -121,21 +117,25 @@ pub fn import(dir: &Path) -> Result<Import, ImportError> {
                     .map(Rc::new),
             ),
             Err(error) if directory.parent.is_none() => return Err(unreadable(error)),
-            Err(error) => walk.skip(&directory.path, SkipReason::from_io(&directory.name, &error)),
+            Err(error) => {
+                let reason = walk.unreadable(&directory.name, &error);
+                walk.skip(&directory.path, reason);
+            }
         }
         // Directories count too, because symbolic links between them can create many paths to few files.
-        if walk.files.len() > IMPORT_FILES_MAX || directories > IMPORT_FILES_MAX {
+        if walk.found.files.len() > IMPORT_FILES_MAX || directories > IMPORT_FILES_MAX {
             return Err(ImportError::TooManyFiles { dir: dir.to_owned() });
         }
     }
-    walk.skipped.sort_by(|left, right| left.source.cmp(&right.source));
-    walk.unread.sort();
-    Ok(Import {
-        files: walk.files.into_values().collect(),
-        skipped: walk.skipped,
-        unread: walk.unread,
-        loops: walk.loops,
-    })
+    let mut found = walk.found;
+    found.files.sort_by(|left, right| left.path.cmp(&right.path));
+    // A name that is not UTF-8 can equal another once it is escaped.
+    found.files.dedup_by(|left, right| left.path == right.path);
+    found
+        .skipped
+        .sort_by(|left, right| left.source.cmp(&right.source));
+    found.unread.sort();
+    Ok(found)
 }
 
 /// A directory that is queued for scanning.
@@ -155,59 +155,22 @@ impl Directory {
     }
 }
 
-/// Why a directory entry is skipped.
-struct SkipReason {
-    reason: String,
-    /// The entry's name in the import, if it exists but could not be read.
-    unread: Option<String>,
-}
-
-impl From<String> for SkipReason {
-    fn from(reason: String) -> Self {
-        Self { reason, unread: None }
-    }
-}
-
-impl From<&str> for SkipReason {
-    fn from(reason: &str) -> Self {
-        reason.to_owned().into()
-    }
-}
-
-impl SkipReason {
-    fn from_io(name: &str, error: &io::Error) -> Self {
-        if error.kind() == io::ErrorKind::NotFound {
-            return "it was just removed, or is a dangling symbolic link".into();
-        }
-        if error.raw_os_error() == Some(rustix::io::Errno::LOOP.raw_os_error()) {
-            return "it is a symbolic link loop".into();
-        }
-        Self {
-            reason: error.to_string(),
-            unread: Some(name.to_owned()),
-        }
-    }
-}
-
 struct Walk {
     root: PathBuf,
-    files: BTreeMap<FilePath, ImportedFile>,
-    skipped: Vec<Skipped>,
-    unread: Vec<String>,
-    loops: usize,
+    found: Import,
 }
 
 impl Walk {
     /// Records a file, or returns a subdirectory to scan.
     fn visit(&mut self, source: &Path, parent: &Rc<Directory>) -> Option<Directory> {
         let examined = self.examine(source, parent);
-        examined.unwrap_or_else(|skip| {
-            self.skip(source, skip);
+        examined.unwrap_or_else(|reason| {
+            self.skip(source, reason);
             None
         })
     }
 
-    fn examine(&mut self, source: &Path, parent: &Rc<Directory>) -> Result<Option<Directory>, SkipReason> {
+    fn examine(&mut self, source: &Path, parent: &Rc<Directory>) -> Result<Option<Directory>, String> {
         let segment = &*base::bytes::escape(source.file_name().unwrap_or_default().as_encoded_bytes());
         if is_of_kubelet(segment) {
             return Ok(None);
@@ -230,22 +193,25 @@ impl Walk {
             format!("{}/{segment}", parent.name)
         };
         let path = FilePath::try_new(&name).map_err(|error| error.to_string())?;
-        let unreadable = |error: io::Error| SkipReason::from_io(&name, &error);
         let target = match fs::canonicalize(source) {
             // Compare path components, not strings: `/var/data-private` is not inside `/var/data`.
             Ok(target) if target.starts_with(&self.root) => target,
             Ok(_) => self
                 .in_chroot(source)
                 .ok_or("it is a symbolic link that leads outside")?,
-            Err(error) => self.in_chroot(source).ok_or_else(|| unreadable(error))?,
+            Err(error) => self
+                .in_chroot(source)
+                .ok_or_else(|| self.unreadable(&name, &error))?,
         };
-        let metadata = fs::metadata(&target).map_err(unreadable)?;
+        let metadata = fs::metadata(&target).map_err(|error| self.unreadable(&name, &error))?;
         ensure_public(&target, &metadata)?;
         // A link can lead into a directory that the scan skips.
         if target != source {
-            let is_below_root = |above: &&Path| *above != self.root && above.starts_with(&self.root);
+            let root = self.root.clone();
+            let is_below_root = |above: &&Path| *above != root && above.starts_with(&root);
             for directory in target.ancestors().skip(1).take_while(is_below_root) {
-                ensure_public(directory, &fs::metadata(directory).map_err(unreadable)?)?;
+                let metadata = fs::metadata(directory).map_err(|error| self.unreadable(&name, &error))?;
+                ensure_public(directory, &metadata)?;
             }
         }
         if metadata.is_dir() {
@@ -254,11 +220,11 @@ impl Walk {
                 .ancestors()
                 .any(|directory| directory.path.starts_with(&target))
             {
-                self.loops += 1;
-                return Err(self.rule_for_loop(&name, &target).into());
+                self.found.loops += 1;
+                return Err(self.rule_for_loop(&name, &target));
             }
             if parent.ancestors().count() >= DEPTH_MAX {
-                return Err(format!("it is more than {DEPTH_MAX} directories deep").into());
+                return Err(format!("it is more than {DEPTH_MAX} directories deep"));
             }
             return Ok(Some(Directory {
                 path: target,
@@ -269,12 +235,8 @@ impl Walk {
         if !metadata.is_file() {
             return Err("it is not a regular file".into());
         }
-        let file = ImportedFile {
-            path: path.clone(),
-            source: target,
-            size: metadata.len(),
-        };
-        self.files.insert(path, file);
+        let (source, size) = (target, metadata.len());
+        self.found.files.push(ImportedFile { path, source, size });
         Ok(None)
     }
 
@@ -299,12 +261,21 @@ impl Walk {
         )
     }
 
-    fn skip(&mut self, source: &Path, skip: SkipReason) {
-        self.unread.extend(skip.unread);
-        self.skipped.push(Skipped {
-            source: source.to_owned(),
-            reason: skip.reason,
-        });
+    /// The reason to skip an entry after this error. Notes it as unread, unless it is known to be no file.
+    fn unreadable(&mut self, name: &str, error: &io::Error) -> String {
+        if error.kind() == io::ErrorKind::NotFound {
+            return "it was just removed, or is a dangling symbolic link".to_owned();
+        }
+        if error.raw_os_error() == Some(rustix::io::Errno::LOOP.raw_os_error()) {
+            return "it is a symbolic link loop".to_owned();
+        }
+        self.found.unread.push(name.to_owned());
+        error.to_string()
+    }
+
+    fn skip(&mut self, source: &Path, reason: String) {
+        let source = source.to_owned();
+        self.found.skipped.push(Skipped { source, reason });
     }
 }
 

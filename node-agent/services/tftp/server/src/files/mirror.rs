@@ -23,7 +23,9 @@ use tftp_core::state::{Command, TftpState};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use super::peer::{LEADER_CHECK_INTERVAL, LIST_DEBOUNCE, LIST_WAIT, Request, encode_request, next_message};
+use super::peer::{
+    LIST_WAIT, Request, await_message, decode, encode, encode_request, next_message, outdated,
+};
 use super::{FileUpstream, FilesOf, Group};
 
 /// Delay before a failed poll is retried. The file list reports an unreachable group, so this one stays quiet.
@@ -34,7 +36,7 @@ const DEVICES_PER_ENTRY_MAX: usize = 1000;
 const PROFILES_PER_ENTRY_MAX: usize = 16;
 
 /// The version of the inventory that an edge cache has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Cursor {
     group: Option<Uuid>,
     changed: u64,
@@ -46,7 +48,7 @@ pub(super) struct Cursor {
 type Devices = BTreeMap<DeviceName, Option<DeviceRecord>>;
 type Profiles = BTreeMap<ProfileName, Option<Profile>>;
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Head {
     cursor: Cursor,
     restored_at: u64,
@@ -63,40 +65,27 @@ enum Record {
 
 impl<G: Group> FilesOf<G> {
     /// Handles [`Request::Inventory`].
-    pub(super) fn handle_inventory(self, known: Option<Cursor>, has_rules: bool) -> ReplyStream {
-        let changes = async move {
-            let (mut applied, deadline) = (self.inner.group.applied(), Instant::now() + LIST_WAIT);
-            let mut sharing = self.inner.sharing.subscribe();
-            let is_known = |known: &Cursor| self.local(|state| state.inventory().changed()) <= known.changed;
-            let known = known.filter(|known| self.is_same_view(known, has_rules));
-            while known.as_ref().is_some_and(is_known) && self.inner.group.is_current() {
-                tokio::select! {
-                    Ok(()) = applied.changed() => sleep(LIST_DEBOUNCE).await,
-                    Ok(()) = sharing.changed() => break,
-                    () = tokio::time::sleep_until(deadline) => break,
-                    () = sleep(LEADER_CHECK_INTERVAL) => {}
-                }
-            }
-            let known = known.filter(|known| self.is_same_view(known, has_rules));
-            let (head, records) = self.changes_since(known.as_ref(), has_rules);
-            if !self.inner.group.is_current()
-                || known.is_some_and(|known| known.changed > head.cursor.changed)
-            {
-                return stream::iter([Err(AskError(
-                    "the member is not up to date with a leader".to_owned(),
-                ))])
-                .boxed();
-            }
-            let messages = std::iter::once(postcard::to_stdvec(&head).map(|head| self.stamped(head)))
-                .chain(records.into_iter().map(|record| postcard::to_stdvec(&record)));
-            stream::iter(messages.map(|message| {
-                message
-                    .map(Into::into)
-                    .map_err(|error| AskError(error.to_string()))
-            }))
-            .boxed()
-        };
-        stream::once(changes).flatten().boxed()
+    pub(super) async fn handle_inventory(
+        self,
+        known: Option<Cursor>,
+        has_rules: bool,
+    ) -> Result<ReplyStream, AskError> {
+        let mut sharing = self.inner.sharing.subscribe();
+        let known = known.filter(|known| self.is_same_view(known, has_rules));
+        if let Some(known) = &known {
+            let has_news = |state: &TftpState| state.inventory().changed() > known.changed;
+            self.await_news(has_news, &mut sharing, Instant::now() + LIST_WAIT)
+                .await?;
+        }
+        let known = known.filter(|known| self.is_same_view(known, has_rules));
+        let (head, records) = self.changes_since(known.as_ref(), has_rules);
+        self.check_current()?;
+        if known.is_some_and(|known| known.changed > head.cursor.changed) {
+            return Err(outdated());
+        }
+        let head = std::iter::once(self.stamped(&encode(&head)));
+        let records = records.into_iter().map(|record| encode(&record));
+        Ok(stream::iter(head.chain(records).map(Ok)).boxed())
     }
 
     fn is_same_view(&self, known: &Cursor, has_rules: bool) -> bool {
@@ -159,21 +148,19 @@ impl<G: Group> FilesOf<G> {
     pub(super) async fn keep_mirroring(&self, link: &impl FileUpstream, prefixes: &[String]) -> Infallible {
         let covers = |prefix: &String| DEVICES.starts_with(prefix) || prefix.starts_with(DEVICES);
         if !prefixes.is_empty() && !prefixes.iter().any(covers) {
-            let nothing = || {
-                let cursor = Cursor {
-                    group: None,
-                    changed: self.local(|state| state.inventory().changed()),
-                    withheld: None,
-                };
-                let head = Head {
-                    cursor,
-                    restored_at: 0,
-                    is_whole: true,
-                    records: 0,
-                };
-                (head, Devices::new(), Profiles::new())
+            let mut nothing = Head {
+                is_whole: true,
+                ..Head::default()
             };
-            while self.take_records(nothing(), &Profiles::new()).await.is_err() {
+            nothing.cursor.changed = self.local(|state| state.inventory().changed());
+            while self
+                .take_records(
+                    (nothing.clone(), Devices::new(), Profiles::new()),
+                    &Profiles::new(),
+                )
+                .await
+                .is_err()
+            {
                 sleep(RETRY_AFTER).await;
             }
             return std::future::pending().await;
@@ -247,12 +234,9 @@ impl<G: Group> FilesOf<G> {
             return Err("this edge cache is not ready".to_owned());
         }
         let request = self.marked(encode_request(&Request::Inventory(known)));
-        let mut replies = link
-            .ask(0, request, None)
-            .await
-            .map_err(|error| error.to_string())?;
-        let first = timeout(2 * LIST_WAIT, replies.next()).await.ok().flatten();
-        let first = first.ok_or("no response")?.map_err(|error| error.to_string())?;
+        let mut replies = link.ask(0, request, None).await.map_err(|error| error.0)?;
+        let first = timeout(2 * LIST_WAIT, await_message(&mut replies)).await;
+        let first = first.map_err(|_| "no response")??;
         let (head, stamp): (Head, _) =
             postcard::take_from_bytes(&first).map_err(|error| error.to_string())?;
         self.expect_config(stamp)?;
@@ -263,9 +247,7 @@ impl<G: Group> FilesOf<G> {
         }
         let (mut devices, mut profiles) = (BTreeMap::new(), BTreeMap::new());
         for _ in 0..head.records {
-            match postcard::from_bytes(&next_message(&mut replies).await?)
-                .map_err(|error| error.to_string())?
-            {
+            match decode(&next_message(&mut replies).await?)? {
                 Record::Device(name, record) => drop(devices.insert(name, Some(record))),
                 Record::Profile(name, profile) => drop(profiles.insert(name, Some(profile))),
             }

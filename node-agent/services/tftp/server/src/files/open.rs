@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, stream};
+use futures::{StreamExt as _, stream};
 use tftp_core::path::FilePath;
 use tftp_core::state::{ContentHash, FileVersion};
 
-use super::{FetchError, FilesOf, GetError, Group, Pin};
+use super::{ContentStream, FetchError, FilesOf, GetError, Group, Pin};
 use crate::content::{BlobKey, CHUNK_BYTES, ContentError};
 
 /// An open file. Its content stays on this member's disk while this value exists, even if the file is replaced or
@@ -26,7 +26,7 @@ impl<G: Group> FilesOf<G> {
     /// # Errors
     /// When the file does not exist, or no reachable member has its content.
     pub async fn open(&self, path: &FilePath) -> Result<OpenFileOf<G>, GetError> {
-        let found = self.inner.group.local(|state| state.lookup(path));
+        let found = self.local(|state| state.lookup(path));
         let version = found.ok_or_else(|| GetError::NotFound(path.clone()))?;
         let pin = self.pin(version.content);
         self.ensure(version.content).await.map_err(GetError::Fetch)?;
@@ -61,12 +61,10 @@ impl<G: Group> Pin<G> {
         }
     }
 
-    /// See [`OpenFileOf::piece`].
-    async fn piece(&self, range: Range<u64>) -> Result<Bytes, ContentError> {
+    /// Like [`OpenFileOf::piece`], without a repair.
+    async fn read(&self, range: Range<u64>) -> Result<Bytes, ContentError> {
         let key = BlobKey::Raw(self.hash);
-        let chunk = self
-            .repairing(|| self.inner.store.load(&key, range.start / CHUNK_BYTES))
-            .await?;
+        let chunk = self.inner.store.load(&key, range.start / CHUNK_BYTES).await?;
         let within = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let first = within(range.start % CHUNK_BYTES);
         let end = first
@@ -78,19 +76,21 @@ impl<G: Group> Pin<G> {
         Ok(chunk.slice(first..end))
     }
 
-    /// Streams the content, which has `size` bytes.
-    pub(super) fn stream(
-        self,
-        size: u64,
-    ) -> impl Stream<Item = Result<Bytes, ContentError>> + Send + 'static {
-        stream::try_unfold((self, 0), move |(pin, offset)| async move {
-            if offset >= size {
+    /// Streams a range of the content, and keeps it pinned meanwhile. A stream to a peer never `repairs`, because that
+    /// peer may be the one that is asked for the content.
+    pub(super) fn stream(self, Range { start, end }: Range<u64>, repairs: bool) -> ContentStream {
+        stream::try_unfold((self, start), move |(pin, offset)| async move {
+            if offset >= end {
                 return Ok(None);
             }
-            let piece = pin.piece(offset..size).await?;
+            let piece = match repairs {
+                true => pin.repairing(|| pin.read(offset..end)).await?,
+                false => pin.read(offset..end).await?,
+            };
             let next = offset + piece.len() as u64;
             Ok(Some((piece, (pin, next))))
         })
+        .boxed()
     }
 }
 
@@ -101,7 +101,7 @@ impl<G: Group> OpenFileOf<G> {
     /// # Errors
     /// When the content cannot be read.
     pub async fn piece(&self, range: Range<u64>) -> Result<Bytes, ContentError> {
-        self.pin.piece(range).await
+        self.pin.repairing(|| self.pin.read(range.clone())).await
     }
 
     /// Returns the content's file for `sendfile`, after verifying the bytes in `range`.
@@ -113,14 +113,5 @@ impl<G: Group> OpenFileOf<G> {
         self.pin
             .repairing(|| inner.store.verified_file(*hash, range.clone()))
             .await
-    }
-
-    /// Returns a handle to the content's file on disk, which stays readable even after that file is deleted. May block
-    /// briefly. Its bytes are not verified.
-    ///
-    /// # Errors
-    /// When the file cannot be opened.
-    pub fn file(&self) -> Result<Arc<File>, ContentError> {
-        self.pin.inner.store.file(&self.pin.hash)
     }
 }

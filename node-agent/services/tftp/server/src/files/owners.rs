@@ -13,7 +13,7 @@ use tftp_core::path::FilePath;
 use tftp_core::state::ContentHash;
 use tokio::time::{Instant, timeout};
 
-use super::peer::{ContentResponse, Request, encode_request, next_response};
+use super::peer::{ContentResponse, Handled, Request, encode_request, unexpected};
 use super::{FilesOf, Group};
 
 /// How long after its last change a file in a writable source may not have been synced yet, in seconds.
@@ -41,9 +41,12 @@ pub struct Writable {
     pub directory: Option<PathBuf>,
 }
 
-/// The sources, and until when each member that has not responded is left alone.
 #[derive(Debug, Default)]
-pub(super) struct Ownership(Owners, BTreeMap<String, Instant>);
+pub(super) struct Ownership {
+    sources: Owners,
+    /// Until when each member that has not responded is left alone.
+    silent: BTreeMap<String, Instant>,
+}
 
 /// A file that was just written into a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,36 +81,30 @@ pub fn place_below(prefix: &str, name: &FilePath) -> Option<PathBuf> {
 impl<G: Group> FilesOf<G> {
     /// Sets the configured sources.
     pub fn set_owners(&self, owners: Owners) {
-        self.inner.ownership.lock().0 = owners;
+        self.inner.ownership.lock().sources = owners;
     }
 
     /// The names of the configured sources.
     #[must_use]
     pub fn owners(&self) -> Vec<String> {
-        self.inner.ownership.lock().0.keys().cloned().collect()
+        self.inner.ownership.lock().sources.keys().cloned().collect()
     }
 
     /// Why a command, or a client's upload, may not change this file; `None` if it may.
     #[must_use]
     pub fn owned_by_source(&self, path: &FilePath, is_upload: bool) -> Option<String> {
         let source = self.local(|state| state.origin(path).map(str::to_owned))?;
-        let is_taken = |own: &Writable| is_upload && own.place_of(path).is_some();
-        let is_taken = self
-            .inner
-            .ownership
-            .lock()
-            .0
-            .get(&source)?
-            .as_ref()
-            .is_some_and(is_taken);
+        let ownership = self.inner.ownership.lock();
+        let writable = ownership.sources.get(&source)?.as_ref();
+        let is_taken = is_upload && writable.is_some_and(|own| own.place_of(path).is_some());
         (!is_taken).then(|| format!("this name belongs to the file source `{source}`: change the file there"))
     }
 
     /// For a name below a writable source: a wait until the group has the file, if it was just written into the directory.
     pub fn await_written(&self, name: &str) -> Option<impl Future<Output = ()> + Send + use<G>> {
         let (member, path) = {
-            let Ownership(owners, silent) = &*self.inner.ownership.lock();
-            let mut writable = owners.values().flatten().peekable();
+            let Ownership { sources, silent } = &*self.inner.ownership.lock();
+            let mut writable = sources.values().flatten().peekable();
             let path = writable.peek().and_then(|_| FilePath::try_new(name).ok())?;
             let own = writable.find(|own| own.place_of(&path).is_some())?;
             if silent
@@ -121,12 +118,8 @@ impl<G: Group> FilesOf<G> {
         let files = self.clone();
         Some(async move {
             let Ok(Ok(written)) = timeout(ASK_WAIT, files.ask_written(&member, &path)).await else {
-                files
-                    .inner
-                    .ownership
-                    .lock()
-                    .1
-                    .insert(member, Instant::now() + ASK_PAUSE);
+                let until = Instant::now() + ASK_PAUSE;
+                files.inner.ownership.lock().silent.insert(member, until);
                 return;
             };
             if let Some(Written { size, content }) = written {
@@ -142,36 +135,32 @@ impl<G: Group> FilesOf<G> {
     }
 
     async fn ask_written(&self, member: &str, path: &FilePath) -> Result<Option<Written>, String> {
-        let response = match self
-            .inner
-            .group
-            .peers()
-            .into_iter()
-            .find(|peer| peer.name == member)
+        let group = &self.inner.group;
+        let peer = group.peers().into_iter().find(|peer| peer.name == member);
+        let request = encode_request(&Request::Written(path.clone()));
+        match self
+            .call(peer.map_or(group.id(), |peer| peer.id), request)
+            .await?
         {
-            Some(peer) => {
-                next_response(
-                    &mut self
-                        .ask(peer.id, encode_request(&Request::Written(path.clone())))
-                        .await?,
-                )
-                .await?
-            }
-            None => self.clone().handle_written(path.clone()).await,
-        };
-        match response {
             ContentResponse::Written(written) => Ok(written),
-            other => Err(format!("unexpected response {other:?}")),
+            other => Err(unexpected(&other)),
         }
     }
 
     /// Handles [`Request::Written`].
-    pub(super) async fn handle_written(self, path: FilePath) -> ContentResponse {
+    pub(super) async fn handle_written(self, path: FilePath) -> Handled {
         let here = |own: &Writable| Some((own.directory.clone()?, own.place_of(&path)?));
-        let found = self.inner.ownership.lock().0.values().flatten().find_map(here);
+        let found = self
+            .inner
+            .ownership
+            .lock()
+            .sources
+            .values()
+            .flatten()
+            .find_map(here);
         let written =
             base::blocking(move || found.and_then(|(directory, place)| just_written(&directory, &place)));
-        ContentResponse::Written(written.await.ok().flatten())
+        Ok(ContentResponse::Written(written.await.ok().flatten()))
     }
 }
 

@@ -8,6 +8,7 @@ mod replicate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -19,11 +20,11 @@ use replication::{NodeId, Shutdown};
 use serde::{Deserialize, Serialize};
 use tftp_core::netascii::Decoder;
 use tftp_core::path::FilePath;
-use tftp_core::state::{ContentHash, FileVersion, SessionKey};
+use tftp_core::state::{ContentHash, FileVersion, NewFile, SessionKey, TftpState};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use super::{ExpectedContent, FilesOf, Group, Pin, PutError, PutMode, peer};
+use super::{ContentStream, ExpectedContent, FilesOf, Group, PinnedContent, PutError, PutMode};
 use crate::content::{ContentError, WrittenReader};
 
 pub(super) use replicate::REQUEST_VERSION;
@@ -247,23 +248,15 @@ impl PartialUpload {
         let most = PART_BYTES_MAX / block * block;
         let (before, length) = {
             let tail = self.tail.lock();
-            let in_tail = offset.checked_sub(tail.from);
-            match (in_tail.map(usize::try_from), &tail.before) {
-                (Some(skipped), _) => {
-                    let rest = tail
-                        .bytes
-                        .get(skipped.unwrap_or(usize::MAX)..)
-                        .unwrap_or_default();
-                    let part = &rest[..rest.len().min(most)];
-                    return Ok((
-                        Bytes::copy_from_slice(part),
-                        tail.is_whole && part.len() == rest.len(),
-                    ));
-                }
-                (None, Some(before)) => (before.clone(), (tail.from - offset).min(most as u64)),
-                (None, None) => return Err(ContentError::Abandoned),
+            if let Some(skipped) = offset.checked_sub(tail.from) {
+                let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
+                let rest = tail.bytes.get(skipped..).unwrap_or_default();
+                let part = Bytes::copy_from_slice(&rest[..rest.len().min(most)]);
+                return Ok((part, tail.is_whole && rest.len() <= most));
             }
+            (tail.before.clone(), (tail.from - offset).min(most as u64))
         };
+        let before = before.ok_or(ContentError::Abandoned)?;
         Ok((before.read(offset, length).await?, false))
     }
 
@@ -295,10 +288,7 @@ impl<G: Group> FilesOf<G> {
     /// # Errors
     /// As [`Self::partial_upload`].
     pub fn begin_upload(&self, term: u64, spec: &UploadSpec) -> Result<Arc<PartialUpload>, String> {
-        let number = self
-            .inner
-            .next_upload
-            .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let number = self.inner.next_upload.fetch_add(1, Ordering::Relaxed);
         self.partial_upload(UploadId { term, number }, spec)
     }
 
@@ -331,6 +321,10 @@ impl<G: Group> FilesOf<G> {
         Ok(partial)
     }
 
+    fn partials(&self) -> Vec<Arc<PartialUpload>> {
+        self.inner.partials.lock().values().cloned().collect()
+    }
+
     /// Discards a partial upload on this member and on the others.
     pub async fn discard_upload(&self, partial: &PartialUpload) {
         partial.over.request();
@@ -344,8 +338,11 @@ impl<G: Group> FilesOf<G> {
         let mut kept = BTreeSet::new();
         let mut keeping = FuturesUnordered::new();
         loop {
-            let partials: Vec<_> = self.inner.partials.lock().values().cloned().collect();
-            for partial in partials.into_iter().filter(|partial| kept.insert(partial.id)) {
+            for partial in self
+                .partials()
+                .into_iter()
+                .filter(|partial| kept.insert(partial.id))
+            {
                 keeping.push(self.persist_upload(partial));
             }
             tokio::select! {
@@ -359,14 +356,8 @@ impl<G: Group> FilesOf<G> {
     async fn persist_upload(&self, partial: Arc<PartialUpload>) -> UploadId {
         let kept = async {
             let written = self.write_upload(&partial).await;
-            let (_pin, stored) = match written {
-                Ok((pin, size)) => {
-                    let content = pin.hash;
-                    (Some(pin), Ok((content, size)))
-                }
-                Err(error) => (None, Err(error)),
-            };
-            partial.stored.send_replace(Some(stored.clone()));
+            let stored = written.as_ref().map(|kept| (kept.content, kept.size));
+            partial.stored.send_replace(Some(stored.map_err(Clone::clone)));
             if let Ok((content, _)) = stored {
                 self.wait_for_commit(&partial, content).await;
             }
@@ -383,21 +374,16 @@ impl<G: Group> FilesOf<G> {
 
     /// Waits until the uploaded file appears in the replicated state, and records that in `partial`.
     async fn wait_for_commit(&self, partial: &PartialUpload, content: ContentHash) {
-        let mut applied = self.inner.group.applied();
-        loop {
-            applied.borrow_and_update();
-            let present = self.inner.group.local(|state| state.lookup(&partial.spec.path));
-            if let Some(present) = present.filter(|present| present.content == content) {
-                partial.committed.get_or_init(|| present);
-                return;
-            }
-            if applied.changed().await.is_err() {
-                return;
-            }
-        }
+        let is_committed = |state: &TftpState| {
+            let present = state
+                .lookup(&partial.spec.path)
+                .filter(|present| present.content == content);
+            present.map(|present| partial.committed.set(present)).is_some()
+        };
+        self.await_local(is_committed).await;
     }
 
-    async fn write_upload(&self, partial: &PartialUpload) -> Result<(Pin<G>, u64), ContentError> {
+    async fn write_upload(&self, partial: &PartialUpload) -> Result<PinnedContent<G>, ContentError> {
         let mut writer = self.inner.store.writer(self.room_for(&partial.spec.path)).await?;
         partial.tail.lock().before = Some(writer.written()?);
         loop {
@@ -411,11 +397,7 @@ impl<G: Group> FilesOf<G> {
                 break;
             }
         }
-        let sealed = writer.seal().await?;
-        // Pin before the rename: afterwards the garbage collector could find the content unreferenced and delete it.
-        let pin = self.pin(sealed.hash());
-        let (_, size) = sealed.commit().await?;
-        Ok((pin, size))
+        self.store_pinned(writer.seal().await?).await
     }
 
     /// Replicates an upload to the other voters as it grows, and commits the file once it is complete. Leader only.
@@ -456,22 +438,19 @@ impl<G: Group> FilesOf<G> {
             return Err(PutError::SizeDiffers { declared, received });
         }
         if spec.netascii {
-            let bytes = decoded(peer::read_from(self.pin(content), size, 0));
-            return self
-                .put_with_mode(spec.path.clone(), bytes, ExpectedContent::default(), mode)
-                .await
-                .map(|(version, _)| version);
+            let bytes = decoded(self.pin(content).stream(0..size, false));
+            let put = self.put_as(spec.path.clone(), bytes, ExpectedContent::default(), mode);
+            return Ok(put.await?.0);
         }
-        let present = self.inner.group.local(|state| state.lookup(&spec.path));
+        let present = self.local(|state| state.lookup(&spec.path));
         let present = present.filter(|present| present.content == content);
         if is_resumed && let Some(committed) = partial.committed.get().copied().or(present) {
             return Ok(committed);
         }
         // Let replication finish first, so that the other members do not fetch the same data again.
         self.wait_for_quorum(partial).await;
-        let _permit = self.acquire(&self.inner.puts).await?;
-        let stored = self.commit_file(spec.path.clone(), (content, size), mode);
-        Ok(stored.await?.0)
+        let (_permit, path) = (self.inner.puts.acquire().await, spec.path.clone());
+        Ok(self.commit_file(NewFile { path, content, size }, mode).await?.0)
     }
 
     /// Waits until the data received so far may be acknowledged: the disk keeps up, and a quorum has the data.
@@ -482,27 +461,15 @@ impl<G: Group> FilesOf<G> {
 }
 
 /// Decodes the data of a netascii upload.
-fn decoded(
-    bytes: impl stream::Stream<Item = Result<Bytes, ContentError>> + Send,
-) -> impl stream::Stream<Item = Result<Bytes, ContentError>> + Send {
-    let ends = bytes.map(Some).chain(stream::iter([None]));
-    ends.scan(Some(Decoder::default()), |decoder, chunk| {
+fn decoded(bytes: ContentStream) -> ContentStream {
+    let mut decoder = Decoder::default();
+    let decode = move |chunk: Option<Result<Bytes, ContentError>>| {
         let mut text = Vec::new();
-        let decoded = match chunk {
-            Some(Ok(chunk)) => {
-                if let Some(decoder) = decoder {
-                    decoder.decode(&chunk, &mut text);
-                }
-                Ok(text.into())
-            }
-            Some(Err(error)) => Err(error),
-            None => {
-                if let Some(decoder) = decoder.take() {
-                    decoder.finish(&mut text);
-                }
-                Ok(text.into())
-            }
-        };
-        std::future::ready(Some(decoded))
-    })
+        match chunk {
+            Some(chunk) => decoder.decode(&chunk?, &mut text),
+            None => std::mem::take(&mut decoder).finish(&mut text),
+        }
+        Ok(text.into())
+    };
+    bytes.map(Some).chain(stream::iter([None])).map(decode).boxed()
 }

@@ -11,18 +11,20 @@
 //! While a peer processes a `Hold` or a `Commit`, it sends `Working` as a keepalive, so a timeout means that it is
 //! gone.
 
-use std::pin::pin;
-use std::sync::Arc;
+use std::error::Error;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use base::error_chain;
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt, stream};
-use replication::{AskError, Leadership, NodeId, ReplyStream, RequestHandler};
+use futures::{FutureExt, StreamExt, TryFutureExt as _, stream};
+use replication::{AskError, NodeId, ReplyStream, RequestHandler};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tftp_core::path::FilePath;
 use tftp_core::state::{ContentHash, FileVersion, SourceChange, TftpState};
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use uuid::Uuid;
 
 use super::boot::BootReport;
@@ -31,8 +33,8 @@ use super::forward::{Declined, ForwardedPut};
 use super::list::{self, List, Listed};
 use super::mirror::Cursor;
 use super::recent_lists::Query;
-use super::{FilesOf, Group, Inner, Pin, partial, sharing};
-use crate::content::{BlobKey, BlobWriter, CHUNK_BYTES, ContentError};
+use super::{FilesOf, Group, PutMode, Sharing, partial, sharing};
+use crate::content::{BlobWriter, ContentError};
 
 const REQUEST_VERSION: u8 = 1;
 
@@ -49,10 +51,10 @@ const WAN_MESSAGE_BYTES: usize = 16 << 10;
 pub(super) const LIST_WAIT: Duration = Duration::from_secs(60);
 
 /// Delay between a change and the response to a long poll, because changes come in bursts.
-pub(super) const LIST_DEBOUNCE: Duration = Duration::from_millis(100);
+const LIST_DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// How often a member checks during a long poll that it is still in contact with the leader.
-pub(super) const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A request about content. Members of different versions exchange it, so only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,12 +144,39 @@ pub enum FetchError {
     Storage(#[source] ContentError),
 }
 
-/// The outcome of fetching from one peer.
-enum PullOutcome {
-    /// All bytes were received.
-    All,
-    /// The peer could not send the rest. The data received so far is kept.
-    Stuck(String),
+/// Why one attempt to download content has failed.
+pub(super) enum PullError {
+    /// The link failed, or the peer could not send the rest. The data received so far is kept.
+    Peer(String),
+    /// Writing to the local disk failed.
+    Disk(ContentError),
+}
+
+/// The outcome of a request that has one response. An error is sent as [`ContentResponse::Declined`].
+pub(super) type Handled = Result<ContentResponse, Declined>;
+
+impl From<String> for PullError {
+    fn from(reason: String) -> Self {
+        Self::Peer(reason)
+    }
+}
+
+impl From<ContentError> for PullError {
+    fn from(error: ContentError) -> Self {
+        Self::Disk(error)
+    }
+}
+
+impl ContentResponse {
+    /// The response to a request to store content.
+    fn held<T>(stored: Result<T, impl Error>) -> Self {
+        match stored {
+            Ok(_) => Self::Held,
+            Err(error) => Self::Failed {
+                reason: error_chain(&error),
+            },
+        }
+    }
 }
 
 fn format_attempts(attempts: &[(NodeId, String)]) -> String {
@@ -162,9 +191,7 @@ fn format_attempts(attempts: &[(NodeId, String)]) -> String {
 }
 
 pub(super) fn encode_request(request: &Request) -> Bytes {
-    postcard::to_extend(request, vec![REQUEST_VERSION])
-        .expect("serializing into a Vec cannot fail")
-        .into()
+    encode(&(REQUEST_VERSION, request))
 }
 
 fn decode_request(bytes: &[u8]) -> Result<Request, String> {
@@ -179,15 +206,14 @@ fn decode_request(bytes: &[u8]) -> Result<Request, String> {
     }
 }
 
-pub(super) fn encode_response(response: &ContentResponse) -> Bytes {
-    postcard::to_stdvec(response)
-        .expect("serializing into a Vec cannot fail")
-        .into()
+pub(super) fn encode(message: &impl Serialize) -> Bytes {
+    let bytes = postcard::to_stdvec(message);
+    bytes.expect("serializing into a Vec cannot fail").into()
 }
 
 fn encode_listed(index: u64, group: Option<Uuid>) -> Vec<u8> {
     let group = group.as_ref().map_or(&[][..], |group| &group.as_bytes()[..]);
-    [&encode_response(&ContentResponse::Listed { index })[..], group].concat()
+    [&encode(&ContentResponse::Listed { index })[..], group].concat()
 }
 
 /// Decodes the log index, the group UUID and the configuration's stamp from the head of the response to `List`.
@@ -197,27 +223,45 @@ pub(super) fn decode_listed(message: &[u8]) -> Result<(u64, Option<Uuid>, &[u8])
             Some((group, stamp)) => (index, Some(Uuid::from_bytes(*group)), stamp),
             None => (index, None, rest),
         }),
-        Ok((other, _)) => Err(format!("unexpected response {other:?}")),
+        Ok((other, _)) => Err(unexpected(&other)),
         Err(error) => Err(format!("response does not decode: {error}")),
     }
 }
 
-/// Reads the next message of a response. A timeout and the end of the stream are errors.
+/// Waits for the next message of a response, however long it takes. The end of the stream is an error.
+pub(super) async fn await_message(replies: &mut ReplyStream) -> Result<Bytes, String> {
+    let message = replies.next().await.ok_or("the response ended early")?;
+    message.map_err(|error| error.0)
+}
+
+/// Like [`await_message`], but fails after [`IDLE_TIMEOUT`].
 pub(super) async fn next_message(replies: &mut ReplyStream) -> Result<Bytes, String> {
-    match timeout(IDLE_TIMEOUT, replies.next()).await {
-        Ok(Some(Ok(message))) => Ok(message),
-        Ok(Some(Err(error))) => Err(error.to_string()),
-        Ok(None) => Err("the response ended early".to_owned()),
-        Err(_) => Err(format!("no response for {} s", IDLE_TIMEOUT.as_secs())),
+    timeout(IDLE_TIMEOUT, await_message(replies))
+        .await
+        .map_err(|_| silent())?
+}
+
+fn silent() -> String {
+    format!("no response for {} s", IDLE_TIMEOUT.as_secs())
+}
+
+/// Reads the response that follows the keepalives. [`ContentResponse::Failed`] is an error.
+pub(super) async fn last_response(mut replies: ReplyStream) -> Result<ContentResponse, String> {
+    loop {
+        match decode(&next_message(&mut replies).await?)? {
+            ContentResponse::Working => {}
+            ContentResponse::Failed { reason } => return Err(reason),
+            response => return Ok(response),
+        }
     }
 }
 
-pub(super) async fn next_response(replies: &mut ReplyStream) -> Result<ContentResponse, String> {
-    decode_response(&next_message(replies).await?)
+pub(super) fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, String> {
+    postcard::from_bytes(message).map_err(|error| format!("response does not decode: {error}"))
 }
 
-pub(super) fn decode_response(message: &[u8]) -> Result<ContentResponse, String> {
-    postcard::from_bytes(message).map_err(|error| format!("response does not decode: {error}"))
+pub(super) fn unexpected(response: &impl std::fmt::Debug) -> String {
+    format!("unexpected response {response:?}")
 }
 
 impl<G: Group> FilesOf<G> {
@@ -236,88 +280,76 @@ impl<G: Group> FilesOf<G> {
         if let Some((&partial::REQUEST_VERSION, request)) = request.split_first() {
             return self.handle_upload_request(request);
         }
-        match decode_request(request) {
-            Ok(Request::Fetch { content, offset }) => self.handle_fetch(content, offset),
-            Ok(Request::FetchSlowly { content, offset }) => {
-                if let Some(bytes) = self.inner.store.unfinished_bytes(&content) {
-                    return stream::iter([Ok(encode_response(&ContentResponse::Coming { bytes }))]).boxed();
-                }
-                let messages = self.handle_fetch(content, offset);
-                messages
-                    .flat_map(|message| stream::iter(split_message(message)))
-                    .boxed()
+        let decoded = match decode_request(request) {
+            Ok(decoded) => decoded,
+            Err(reason) => return refused(&reason),
+        };
+        let files = self.clone();
+        match decoded {
+            Request::Fetch { content, offset } => self.handle_fetch(content, offset),
+            Request::FetchSlowly { content, offset } => match self.inner.store.unfinished_bytes(&content) {
+                Some(bytes) => respond(&ContentResponse::Coming { bytes }),
+                None => self.handle_fetch(content, offset).flat_map(split_message).boxed(),
+            },
+            // A follower's own state may be seconds old.
+            Request::List { known, .. } if known.len() == 1 && self.check_leads().is_err() => {
+                files.forward_to_leader(Bytes::copy_from_slice(request))
             }
-            Ok(Request::List { prefixes, known }) => {
-                let forwarded = (known.len() == 1)
-                    .then(|| self.forward_to_leader(request))
-                    .flatten();
-                forwarded.unwrap_or_else(|| self.handle_list(prefixes, known, sharing::has_rules(request)))
+            Request::List { prefixes, known } => {
+                let list = files.handle_list(prefixes, known, sharing::has_rules(request));
+                list.try_flatten_stream().boxed()
             }
-            Ok(Request::Hold {
+            Request::Inventory(known) => {
+                let records = files.handle_inventory(known, sharing::has_rules(request));
+                records.try_flatten_stream().boxed()
+            }
+            Request::Hold {
                 content,
                 size,
                 source,
-            }) => self.handle_hold(content, size, source),
-            Ok(Request::Commit(file)) => {
-                let files = self.clone();
+            } => self.handle_hold(content, size, source),
+            Request::Commit(file) => {
                 with_keepalives(async move { files.handle_commit(&file, file.mode(None)).await })
             }
-            Ok(Request::CommitUpload(file, sender)) => {
-                let files = self.clone();
+            Request::CommitUpload(file, sender) => {
                 with_keepalives(async move { files.handle_commit(&file, file.mode(Some(sender))).await })
             }
-            Ok(Request::CommitFrom(source, file)) => {
-                let files = self.clone();
-                with_keepalives(async move { files.handle_commit(&file, super::PutMode::Of(&source)).await })
+            Request::CommitFrom(source, file) => {
+                with_keepalives(async move { files.handle_commit(&file, PutMode::Of(&source)).await })
             }
-            Ok(Request::RemoveFrom(source, path)) => {
-                let files = self.clone();
-                with_keepalives(async move { files.handle_remove(&source, path).await })
+            Request::Store(contents) => {
+                with_keepalives(async move { Ok(ContentResponse::held(files.store_all(contents).await)) })
             }
-            Ok(Request::ChangeFrom(change)) => {
-                let files = self.clone();
-                with_keepalives(async move { files.handle_change(change).await })
-            }
-            Ok(Request::Record(source, change)) => {
-                let files = self.clone();
-                with_keepalives(async move { files.handle_record(source, change).await })
-            }
-            Ok(Request::Written(path)) => with_keepalives(self.clone().handle_written(path)),
-            Ok(Request::Store(contents)) => with_keepalives(self.clone().handle_store(contents)),
-            Ok(Request::Report(report)) => with_keepalives(self.clone().handle_report(report, false)),
-            Ok(Request::RelayReport(report)) => with_keepalives(self.clone().handle_report(report, true)),
-            Ok(Request::Inventory(known)) => {
-                self.clone().handle_inventory(known, sharing::has_rules(request))
-            }
-            Err(reason) => refused(&reason),
+            Request::RemoveFrom(source, path) => with_keepalives(files.handle_remove(source, path)),
+            Request::ChangeFrom(change) => with_keepalives(files.handle_change(change)),
+            Request::Record(source, change) => with_keepalives(files.handle_record(source, change)),
+            Request::Written(path) => with_keepalives(files.handle_written(path)),
+            Request::Report(report) => with_keepalives(files.handle_report(report, false)),
+            Request::RelayReport(report) => with_keepalives(files.handle_report(report, true)),
         }
     }
 
     fn handle_fetch(&self, content: ContentHash, offset: u64) -> ReplyStream {
         let pin = self.pin(content);
         let Some(size) = self.inner.store.size(&content) else {
-            return stream::iter([Ok(encode_response(&ContentResponse::Absent))]).boxed();
+            return respond(&ContentResponse::Absent);
         };
-        let head = stream::iter([Ok(encode_response(&ContentResponse::Found { size }))]);
+
         let sent = self.inner.sent.clone();
-        let bytes = read_from(pin, size, offset).map(move |bytes| {
+        let bytes = pin.stream(offset..size, false).map(move |bytes| {
             sent.send(content).ok();
             bytes.map_err(|error| AskError(error.to_string()))
         });
-        head.chain(bytes).boxed()
+        respond(&ContentResponse::Found { size }).chain(bytes).boxed()
     }
 
     fn handle_hold(&self, content: ContentHash, size: u64, source: NodeId) -> ReplyStream {
-        let (files, is_retry) = (self.clone(), self.inner.flights.lock().contains_key(&content));
+        let (files, is_retry) = (self.clone(), Arc::strong_count(&self.flight(content)) > 1);
         let hold = async move {
             let _pin = files.pin(content);
             files.wait_for_uploads(size).await;
-            match files.obtain(content, Some(size), Some(source)).await {
-                Ok(()) => ContentResponse::Held,
-                Err(error) => ContentResponse::Failed {
-                    reason: error_chain(&error),
-                },
-            }
+            let obtained = files.obtain(content, Some(size), Some(source)).await;
+            Ok(ContentResponse::held(obtained))
         };
         if is_retry {
             return with_keepalives(hold);
@@ -326,76 +358,72 @@ impl<G: Group> FilesOf<G> {
         let ((done, held), mut holds) = (tokio::sync::oneshot::channel(), self.inner.holds.lock());
         while holds.try_join_next().is_some() {}
         holds.spawn(async move { drop(done.send(hold.await)) });
-        with_keepalives(held.map(|held| {
-            held.unwrap_or_else(|_| ContentResponse::Failed {
-                reason: "member is stopping".to_owned(),
-            })
-        }))
+        let reason = "member is stopping".to_owned();
+        with_keepalives(held.map(|held| held.unwrap_or(Ok(ContentResponse::Failed { reason }))))
     }
 
-    fn handle_list(&self, prefixes: Vec<String>, known: Vec<u64>, has_rules: bool) -> ReplyStream {
+    /// Responds once the file list differs from the `known` digests, or after [`LIST_WAIT`].
+    async fn handle_list(
+        self,
+        prefixes: Vec<String>,
+        known: Vec<u64>,
+        has_rules: bool,
+    ) -> Result<ReplyStream, AskError> {
         if known.is_empty() || known.len() > list::PARTS_MAX {
-            return refused(&format!(
+            let reason = format!(
                 "a file list request must have 1 to {} bucket digests",
                 list::PARTS_MAX
-            ));
+            );
+            return Err(AskError(reason));
         }
-        let files = self.clone();
-        let list_changes = async move { files.list_changes(&prefixes, &known, has_rules).await };
-        stream::once(list_changes).flat_map(stream::iter).boxed()
-    }
-
-    /// Waits up to [`LIST_WAIT`] until the file list differs from the `known` digests. Returns the response messages.
-    async fn list_changes(
-        &self,
-        prefixes: &[String],
-        known: &[u64],
-        has_rules: bool,
-    ) -> Vec<Result<Bytes, AskError>> {
-        let group = &self.inner.group;
-        let files_changed = || group.local(TftpState::files_changed);
-        let mut applied = group.applied();
-        let (mut wait, mut sharing) = (pin!(sleep(LIST_WAIT)), self.inner.sharing.subscribe());
-        // A member that is new, lagging or partitioned has a stale list, which would make the cache delete valid files.
-        let outdated = || {
-            vec![Err(AskError(
-                "the member is not up to date with a leader".to_owned(),
-            ))]
-        };
+        let (mut sharing, deadline) = (self.inner.sharing.subscribe(), Instant::now() + LIST_WAIT);
         loop {
-            if !group.is_current() {
-                return outdated();
-            }
-            let (index, seen) = (*applied.borrow_and_update(), files_changed());
+            self.check_current()?;
+            let index = *self.inner.group.applied().borrow();
+            let seen = self.local(TftpState::files_changed);
             let parts = self.differing(Query {
                 version: (index, seen),
-                prefixes: prefixes.to_vec(),
-                known: known.to_vec(),
+                prefixes: prefixes.clone(),
+                known: known.clone(),
                 has_rules,
             });
-            if !parts.is_empty() || wait.is_elapsed() {
-                let parts = parts.iter().map(|part| {
-                    let part = postcard::to_stdvec(part);
-                    part.map(Bytes::from).map_err(|error| AskError(error.to_string()))
-                });
-                let head = Ok(self.stamped(encode_listed(index, group.uuid())).into());
-                return std::iter::once(head).chain(parts).collect();
+            if !parts.is_empty() || Instant::now() >= deadline {
+                let head = self.stamped(&encode_listed(index, self.inner.group.uuid()));
+                let parts = parts.into_iter().map(|part| encode(&part));
+                return Ok(stream::iter(std::iter::once(head).chain(parts).map(Ok)).boxed());
             }
-            while files_changed() == seen && !wait.is_elapsed() {
-                if !group.is_current() {
-                    return outdated();
-                }
-                tokio::select! {
-                    changed = applied.changed() => match changed {
-                        Ok(()) => sleep(LIST_DEBOUNCE).await,
-                        Err(_) => return vec![Err(AskError("the member is stopping".to_owned()))],
-                    },
-                    () = &mut wait => {}
-                    Ok(()) = sharing.changed() => break,
-                    () = sleep(LEADER_CHECK_INTERVAL) => {}
-                }
+            let has_news = |state: &TftpState| state.files_changed() != seen;
+            self.await_news(has_news, &mut sharing, deadline).await?;
+        }
+    }
+
+    /// A member that is new, lagging or partitioned has a stale state, which would make a cache delete valid data.
+    pub(super) fn check_current(&self) -> Result<(), AskError> {
+        self.inner.group.is_current().then_some(()).ok_or_else(outdated)
+    }
+
+    /// Holds a long poll until the state `has_news`, the sharing rules change, or the deadline passes.
+    pub(super) async fn await_news(
+        &self,
+        has_news: impl Fn(&TftpState) -> bool,
+        sharing: &mut watch::Receiver<Option<Sharing>>,
+        deadline: Instant,
+    ) -> Result<(), AskError> {
+        let mut applied = self.inner.group.applied();
+        applied.mark_unchanged();
+        while !self.local(&has_news) {
+            self.check_current()?;
+            tokio::select! {
+                changed = applied.changed() => match changed {
+                    Ok(()) => sleep(LIST_DEBOUNCE).await,
+                    Err(_) => return Err(AskError("the member is stopping".to_owned())),
+                },
+                Ok(()) = sharing.changed() => break,
+                () = sleep_until(deadline) => break,
+                () = sleep(LEADER_CHECK_INTERVAL) => {}
             }
         }
+        Ok(())
     }
 
     /// Lists the files that match one of the `prefixes`, or all files if there are none.
@@ -408,7 +436,7 @@ impl<G: Group> FilesOf<G> {
         );
         prefixes.sort_unstable();
         prefixes.dedup_by(|longer, shorter| longer.starts_with(*shorter));
-        self.inner.group.local(|state| {
+        self.local(|state| {
             let files = prefixes.iter().flat_map(|prefix| state.files_with(prefix));
             let file = |(path, version): (&FilePath, &FileVersion)| {
                 let FileVersion { content, size, .. } = *version;
@@ -435,22 +463,33 @@ impl<G: Group> FilesOf<G> {
 
     /// Sends a `Hold` or a `Store`, and waits until the peer has the content.
     pub(super) async fn await_held(&self, peer: NodeId, request: Bytes) -> Result<(), String> {
-        let mut replies = self.ask(peer, request).await?;
-        loop {
-            match next_response(&mut replies).await? {
-                ContentResponse::Working => {}
-                ContentResponse::Held => return Ok(()),
-                ContentResponse::Failed { reason } => return Err(reason),
-                other => return Err(format!("unexpected response {other:?}")),
-            }
+        match self.call(peer, request).await? {
+            ContentResponse::Held => Ok(()),
+            other => Err(unexpected(&other)),
         }
     }
 
-    pub(super) async fn ask(&self, peer: NodeId, request: Bytes) -> Result<ReplyStream, String> {
-        match timeout(IDLE_TIMEOUT, self.inner.group.ask(peer, request)).await {
-            Ok(asked) => asked.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("no response for {} s", IDLE_TIMEOUT.as_secs())),
+    /// Sends a request that has one response, and waits for that.
+    pub(super) async fn call(&self, member: NodeId, request: Bytes) -> Result<ContentResponse, String> {
+        last_response(self.ask(member, request).await?).await
+    }
+
+    /// Sends a request to a member, which may be this one.
+    pub(super) async fn ask(&self, member: NodeId, request: Bytes) -> Result<ReplyStream, String> {
+        if member == self.inner.group.id() {
+            return Ok(self.handle_request(&request));
         }
+        let asked = timeout(IDLE_TIMEOUT, self.inner.group.ask(member, request)).await;
+        asked.map_err(|_| silent())?.map_err(|error| error.0)
+    }
+
+    /// The lock on which all tasks that need this content wait.
+    pub(super) fn flight(&self, content: ContentHash) -> Arc<tokio::sync::Mutex<()>> {
+        let mut flights = self.inner.flights.lock();
+        flights.retain(|_, flight| flight.strong_count() > 0);
+        let flight = flights.get(&content).and_then(Weak::upgrade).unwrap_or_default();
+        flights.insert(content, Arc::downgrade(&flight));
+        flight
     }
 
     /// Ensures that the content is on the local disk with the right length, fetching it if needed. Concurrent callers
@@ -461,8 +500,7 @@ impl<G: Group> FilesOf<G> {
         size: Option<u64>,
         source: Option<NodeId>,
     ) -> Result<(), FetchError> {
-        let flight = SharedFetch::join(&self.inner, content);
-        let _only = flight.lock.lock().await;
+        let _only = self.flight(content).lock_owned().await;
         let here = self.inner.store.size(&content);
         if here.is_some() && size.is_none_or(|size| here == Some(size)) {
             return Ok(());
@@ -480,14 +518,8 @@ impl<G: Group> FilesOf<G> {
         source: Option<NodeId>,
     ) -> Result<(), FetchError> {
         let size_max = size.unwrap_or(self.limits().content_bytes_max);
-        let new_writer = || async {
-            self.inner
-                .store
-                .writer_of(content, size_max)
-                .await
-                .map_err(FetchError::Storage)
-        };
-        let mut writer = new_writer().await?;
+        let new_writer = || self.inner.store.writer_of(content, size_max);
+        let mut writer = new_writer().await.map_err(FetchError::Storage)?;
         let mut attempts = Vec::new();
         for peer in self.sources(source) {
             // If the hash is wrong and other peers supplied part of the data, fetch the whole content from this peer
@@ -495,17 +527,18 @@ impl<G: Group> FilesOf<G> {
             let mut is_alone = writer.size() == 0;
             loop {
                 let before = writer.size();
-                match self.pull(peer, &mut writer, content, size).await? {
-                    PullOutcome::Stuck(_) if writer.size() > before => {}
-                    PullOutcome::Stuck(reason) => {
+                match self.pull(peer, &mut writer, content, size).await {
+                    Err(PullError::Disk(error)) => return Err(FetchError::Storage(error)),
+                    Err(PullError::Peer(_)) if writer.size() > before => {}
+                    Err(PullError::Peer(reason)) => {
                         attempts.push((peer, reason));
                         break;
                     }
-                    PullOutcome::All => match writer.commit().await {
+                    Ok(()) => match writer.commit().await {
                         Ok(_) => return Ok(()),
                         Err(error @ ContentError::Mismatch { .. }) => {
                             attempts.push((peer, error.to_string()));
-                            writer = new_writer().await?;
+                            writer = new_writer().await.map_err(FetchError::Storage)?;
                             if std::mem::replace(&mut is_alone, true) {
                                 break;
                             }
@@ -519,145 +552,81 @@ impl<G: Group> FilesOf<G> {
     }
 
     fn sources(&self, first: Option<NodeId>) -> Vec<NodeId> {
-        let leader = match *self.inner.group.leadership().borrow() {
-            Leadership::Follower { leader } => leader,
-            Leadership::Leader { .. } => None,
-        };
+        let leader = self.leader();
         let mut ids: Vec<_> = self.inner.group.peers().into_iter().map(|peer| peer.id).collect();
         ids.sort_by_key(|id| (Some(*id) != first, Some(*id) != leader, *id));
         ids
     }
 
-    /// Fetches the rest of the content from `peer` into `writer`. Only a local disk error is returned as an error.
+    /// Fetches the rest of the content from `peer` into `writer`.
     async fn pull(
         &self,
         peer: NodeId,
         writer: &mut BlobWriter,
         content: ContentHash,
         expected: Option<u64>,
-    ) -> Result<PullOutcome, FetchError> {
-        let request = encode_request(&Request::Fetch {
-            content,
-            offset: writer.size(),
-        });
-        let mut replies = match self.ask(peer, request).await {
-            Ok(replies) => replies,
-            Err(reason) => return Ok(PullOutcome::Stuck(reason)),
-        };
-        let size = match next_response(&mut replies).await {
-            Ok(ContentResponse::Found { size }) => size,
-            Ok(ContentResponse::Absent) => return Ok(PullOutcome::Stuck("does not have it".to_owned())),
-            Ok(other) => return Ok(PullOutcome::Stuck(format!("unexpected response {other:?}"))),
-            Err(reason) => return Ok(PullOutcome::Stuck(reason)),
+    ) -> Result<(), PullError> {
+        let offset = writer.size();
+        let mut replies = self
+            .ask(peer, encode_request(&Request::Fetch { content, offset }))
+            .await?;
+        let size = match decode(&next_message(&mut replies).await?)? {
+            ContentResponse::Found { size } => size,
+            ContentResponse::Absent => return Err("does not have it".to_owned().into()),
+            other => return Err(unexpected(&other).into()),
         };
         let size_max = self.limits().content_bytes_max;
         if expected.map_or(size > size_max, |expected| size != expected) {
-            return Ok(PullOutcome::Stuck(format!(
-                "its copy of the content has {size} bytes, expected {}",
-                expected.unwrap_or(size_max)
-            )));
+            let expected = expected.unwrap_or(size_max);
+            return Err(format!("its copy of the content has {size} bytes, expected {expected}").into());
         }
         while writer.size() < size {
-            match next_message(&mut replies).await {
-                Ok(bytes) if bytes.len() as u64 > size - writer.size() => {
-                    return Ok(PullOutcome::Stuck("sent more data than it announced".to_owned()));
-                }
-                Ok(bytes) => writer.write(bytes).await.map_err(FetchError::Storage)?,
-                Err(reason) => {
-                    return Ok(PullOutcome::Stuck(format!(
-                        "{reason} after {} bytes",
-                        writer.size()
-                    )));
-                }
+            let bytes = next_message(&mut replies).await;
+            let bytes = bytes.map_err(|reason| format!("{reason} after {} bytes", writer.size()))?;
+            if bytes.len() as u64 > size - writer.size() {
+                return Err("sent more data than it announced".to_owned().into());
             }
+            writer.write(bytes).await?;
         }
-        Ok(PullOutcome::All)
+        Ok(())
     }
-}
-
-/// Streams content in chunks from `offset` on. The stream keeps the content pinned.
-pub(super) fn read_from<G: Group>(
-    pin: Pin<G>,
-    size: u64,
-    offset: u64,
-) -> impl futures::Stream<Item = Result<Bytes, ContentError>> + Send + 'static {
-    stream::try_unfold((pin, offset), move |(pin, offset)| async move {
-        if offset >= size {
-            return Ok(None);
-        }
-        let mut chunk = pin
-            .inner
-            .store
-            .load(&BlobKey::Raw(pin.hash), offset / CHUNK_BYTES)
-            .await?;
-        let within = usize::try_from(offset % CHUNK_BYTES).unwrap_or(usize::MAX);
-        if within >= chunk.len() {
-            return Err(ContentError::Missing(pin.hash));
-        }
-        let bytes = chunk.split_off(within);
-        let next = offset + bytes.len() as u64;
-        Ok(Some((bytes, (pin, next))))
-    })
 }
 
 /// Runs `work` and sends `Working` keepalives until it completes. The work is cancelled if the requester disconnects; a
 /// retry then finds any content that was already complete.
-fn with_keepalives(work: impl Future<Output = ContentResponse> + Send + 'static) -> ReplyStream {
+fn with_keepalives(work: impl Future<Output = Handled> + Send + 'static) -> ReplyStream {
     stream::unfold(Some(work.boxed()), |work| async move {
         let mut work = work?;
         Some(match timeout(WORKING_EVERY, &mut work).await {
-            Ok(response) => (Ok(encode_response(&response)), None),
-            Err(_) => (Ok(encode_response(&ContentResponse::Working)), Some(work)),
+            Ok(handled) => (
+                Ok(encode(&handled.unwrap_or_else(ContentResponse::Declined))),
+                None,
+            ),
+            Err(_) => (Ok(encode(&ContentResponse::Working)), Some(work)),
         })
     })
     .boxed()
 }
 
 /// Splits a message into messages of at most [`WAN_MESSAGE_BYTES`].
-fn split_message(message: Result<Bytes, AskError>) -> Vec<Result<Bytes, AskError>> {
-    let mut rest = match message {
-        Ok(message) => message,
-        Err(error) => return vec![Err(error)],
+fn split_message(message: Result<Bytes, AskError>) -> ReplyStream {
+    let parts = match message {
+        Ok(all) => Vec::from_iter(all.chunks(WAN_MESSAGE_BYTES).map(|part| Ok(all.slice_ref(part)))),
+        Err(error) => vec![Err(error)],
     };
-    let mut chunks = Vec::with_capacity(rest.len() / WAN_MESSAGE_BYTES + 1);
-    while rest.len() > WAN_MESSAGE_BYTES {
-        chunks.push(Ok(rest.split_to(WAN_MESSAGE_BYTES)));
-    }
-    chunks.push(Ok(rest));
-    chunks
+    stream::iter(parts).boxed()
+}
+
+pub(super) fn respond(response: &impl Serialize) -> ReplyStream {
+    stream::iter([Ok(encode(response))]).boxed()
+}
+
+pub(super) fn outdated() -> AskError {
+    AskError("the member is not up to date with a leader".to_owned())
 }
 
 pub(super) fn refused(reason: &str) -> ReplyStream {
     stream::iter([Err(AskError(reason.to_owned()))]).boxed()
-}
-
-/// Deduplicates fetches: all tasks that need the same content wait on one lock.
-struct SharedFetch<'a, G: Group> {
-    inner: &'a Inner<G>,
-    content: ContentHash,
-    lock: Arc<tokio::sync::Mutex<()>>,
-}
-
-impl<'a, G: Group> SharedFetch<'a, G> {
-    fn join(inner: &'a Inner<G>, content: ContentHash) -> Self {
-        let lock = inner.flights.lock().entry(content).or_default().clone();
-        Self { inner, content, lock }
-    }
-}
-
-impl<G: Group> Drop for SharedFetch<'_, G> {
-    fn drop(&mut self) {
-        let mut flights = self.inner.flights.lock();
-        // Drop this task's reference while the map is locked. If two tasks finish at once, the second then sees that
-        // only the map still holds a reference, and removes the entry.
-        drop(std::mem::take(&mut self.lock));
-        if flights
-            .get(&self.content)
-            .is_some_and(|lock| Arc::strong_count(lock) == 1)
-        {
-            flights.remove(&self.content);
-        }
-    }
 }
 
 #[cfg(test)]
@@ -706,7 +675,7 @@ mod tests {
                 "04026e6f",
             ),
         ] {
-            assert_eq!(hex::encode(encode_response(&response)), expected);
+            assert_eq!(hex::encode(encode(&response)), expected);
         }
     }
 

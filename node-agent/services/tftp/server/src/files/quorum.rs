@@ -105,7 +105,7 @@ impl<G: Group> FilesOf<G> {
         let mut is_only_copy = self.inner.store.is_only_copy().await;
         if *is_only_copy {
             let by_size = |state: &TftpState| state.referenced().map(|(hash, size)| (size, hash)).collect();
-            match self.replicate_by_size(self.inner.group.local(by_size)).await {
+            match self.replicate_by_size(self.local(by_size)).await {
                 Ok(()) => *is_only_copy = false,
                 Err(PutError::Propose(error)) => return Err(error),
                 Err(_) => return Err(ProposeError::NotLeader { leader: None }),

@@ -22,7 +22,6 @@ pub(super) struct Query {
     pub(super) has_rules: bool,
 }
 
-#[derive(Debug)]
 pub(super) struct Comparison {
     query: Query,
     sharing: watch::Receiver<Option<Sharing>>,

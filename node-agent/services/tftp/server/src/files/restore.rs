@@ -97,8 +97,10 @@ mod tests {
         };
         let put = Command::Put {
             files: vec![file],
-            files_max: 1,
-            content_bytes_max: 10,
+            limits: crate::files::FileLimits {
+                files_max: 1,
+                content_bytes_max: 10,
+            },
         };
         state.apply(LogTime { index: 1, unix_ms: 1 }, put);
         state.snapshot().into()

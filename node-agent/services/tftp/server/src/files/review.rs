@@ -1,17 +1,13 @@
 //! Lets the server refuse a change of files before it is in the log.
 
-use std::error::Error;
-use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures::Stream;
 use futures::future::BoxFuture;
 use tftp_core::path::FilePath;
 use tftp_core::state::{FileVersion, NewFile};
 use tokio::sync::OwnedMutexGuard;
 
-use super::{ExpectedContent, FilesOf, Group, OpenFileOf, PutError, PutMode};
+use super::{FilesOf, Group, OpenFileOf, PutError, PutMode};
 
 /// The changes of one log entry. The new content is on this member's disk.
 pub struct Proposal<G: Group> {
@@ -38,44 +34,10 @@ pub struct Accepted {
 pub(crate) type Review<G> =
     Arc<dyn Fn(FilesOf<G>, Proposal<G>) -> BoxFuture<'static, Result<Accepted, String>> + Send + Sync>;
 
-/// The [`Review`] in force.
-pub(super) struct Reviewer<G: Group>(Review<G>);
-
-impl<G: Group> fmt::Debug for Reviewer<G> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Reviewer")
-    }
-}
-
 impl<G: Group> FilesOf<G> {
     /// Passes every later put to `review`, instead of to the former one.
     pub fn review_changes(&self, review: Review<G>) {
-        *self.inner.reviewer.lock() = Some(Reviewer(review));
-    }
-
-    /// Like [`FilesOf::put`], and also returns the review's warnings. If the put `is_forced`, a reason to refuse it is
-    /// only a warning. With a `sender`, the file counts as an upload from that address.
-    ///
-    /// # Errors
-    /// See [`PutError`].
-    pub async fn put_with_warnings<S, E>(
-        &self,
-        path: FilePath,
-        bytes: S,
-        declared: Option<u64>,
-        (is_forced, sender): (bool, Option<std::net::IpAddr>),
-    ) -> Result<(FileVersion, Vec<String>), PutError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send,
-        E: Into<Box<dyn Error + Send + Sync>>,
-    {
-        let mode = match (sender, is_forced) {
-            (Some(_), _) => PutMode::Upload(sender),
-            (None, true) => PutMode::Force,
-            (None, false) => PutMode::Replace,
-        };
-        self.put_with_mode(path, bytes, ExpectedContent::size(declared), mode)
-            .await
+        *self.inner.reviewer.lock() = Some(review);
     }
 
     /// Fails if this change may not be made. The content of `put` must be on this member's disk. The caller keeps the
@@ -86,12 +48,7 @@ impl<G: Group> FilesOf<G> {
         removed: &[FilePath],
         mode: PutMode<'_>,
     ) -> Result<Accepted, PutError> {
-        let review = self
-            .inner
-            .reviewer
-            .lock()
-            .as_ref()
-            .map(|reviewer| reviewer.0.clone());
+        let review = self.inner.reviewer.lock().clone();
         let Some(review) = review.filter(|_| !matches!(mode, PutMode::New(_))) else {
             return Ok(Accepted::default());
         };

@@ -5,13 +5,11 @@
 //! The configuration reaches a cache apart from the data, and may arrive later. So a member appends the stamp of its
 //! configuration to the head of a file list or an inventory.
 
-use std::fmt;
-
 use bytes::Bytes;
 use tftp_core::path::FilePath;
 
 use super::list::List;
-use super::peer::Request;
+use super::peer::{Request, encode};
 use super::{FilesOf, Group};
 
 const WITHOUT_RULES: u8 = 1;
@@ -27,12 +25,6 @@ pub struct Sharing {
     pub withholds: Box<Withholds>,
     /// Selects the uploads that they get. A cache does not learn who sent a file.
     pub is_public: Box<dyn Fn(&FilePath) -> bool + Send + Sync>,
-}
-
-impl fmt::Debug for Sharing {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sharing")
-    }
 }
 
 impl<G: Group> FilesOf<G> {
@@ -59,9 +51,8 @@ impl<G: Group> FilesOf<G> {
 
     /// Appends the configuration's stamp to the `head` of a response. Call it after reading the data, so that the stamp is
     /// not older.
-    pub(super) fn stamped(&self, head: Vec<u8>) -> Vec<u8> {
-        postcard::to_extend(&self.inner.group.config_stamp(), head)
-            .expect("serializing into a Vec cannot fail")
+    pub(super) fn stamped(&self, head: &[u8]) -> Bytes {
+        [head, &encode(&self.inner.group.config_stamp())].concat().into()
     }
 
     /// Fails if `stamp`, which [`Self::stamped`] has appended, names another configuration than this cache's.
@@ -79,7 +70,7 @@ impl<G: Group> FilesOf<G> {
         let mut list = self.listed(prefixes);
         if let Some(sharing) = &*self.inner.sharing.borrow() {
             list.retain(|path, _| !(sharing.withholds)(path, cache_has_rules));
-            self.inner.group.local(|state| {
+            self.local(|state| {
                 list.retain(|path, _| state.sender(path).is_none() || (sharing.is_public)(path));
             });
         }

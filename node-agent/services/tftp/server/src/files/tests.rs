@@ -257,7 +257,9 @@ impl Fixture {
 
     async fn read(&self, id: NodeId, content: ContentHash) -> Vec<u8> {
         let size = self.store(id).size(&content).unwrap();
-        let chunks: Vec<Bytes> = peer::read_from(self.files[&id].pin(content), size, 0)
+        let chunks: Vec<Bytes> = self.files[&id]
+            .pin(content)
+            .stream(0..size, false)
             .try_collect()
             .await
             .unwrap();
@@ -272,8 +274,10 @@ impl Fixture {
         }];
         self.net.apply(&Command::Put {
             files,
-            files_max: 9,
-            content_bytes_max: u64::MAX,
+            limits: FileLimits {
+                files_max: 9,
+                content_bytes_max: u64::MAX,
+            },
         });
     }
 }
@@ -446,9 +450,8 @@ async fn limits_hold_and_replacing_by_the_same_needs_no_room() {
         matches!(error, PutError::TooManyFiles { files_max: 3 }),
         "{error}"
     );
-    fixture.files[&1].remove(path("c")).await.unwrap();
-    let error = fixture.files[&1].remove(path("c")).await.unwrap_err();
-    assert!(matches!(error, RemoveError::NotFound(_)), "{error}");
+    fixture.files[&1].remove(path("c"), Actor::Admin).await.unwrap();
+    assert!(!fixture.files[&1].remove(path("c"), Actor::Admin).await.unwrap());
 }
 
 #[tokio::test]
@@ -522,7 +525,14 @@ async fn fetch_fails_when_no_peer_has_intact_content() {
     assert!(text.contains("member 2: file content has the SHA-256"), "{text}");
     assert!(text.contains("member 3: does not have it"), "{text}");
     assert!(fixture.store(1).list().is_empty());
-    assert!(fixture.files[&1].inner.flights.lock().is_empty());
+    assert!(
+        fixture.files[&1]
+            .inner
+            .flights
+            .lock()
+            .values()
+            .all(|flight| flight.strong_count() == 0)
+    );
 }
 
 #[tokio::test]
@@ -534,7 +544,14 @@ async fn concurrent_requests_share_one_fetch() {
     let wishes = (0..20).map(|_| fixture.files[&2].ensure(content));
     futures::future::try_join_all(wishes).await.unwrap();
     assert_eq!(*fixture.net.asked.lock(), [1]);
-    assert!(fixture.files[&2].inner.flights.lock().is_empty());
+    assert!(
+        fixture.files[&2]
+            .inner
+            .flights
+            .lock()
+            .values()
+            .all(|flight| flight.strong_count() == 0)
+    );
 }
 
 #[tokio::test]
@@ -542,13 +559,7 @@ async fn hold_sends_keepalives_while_it_works() {
     let fixture = fixture(2).await;
     let content = ContentHash([7; 32]);
     // Simulate a slow fetch of the same content that is already running.
-    let flight = fixture.files[&2]
-        .inner
-        .flights
-        .lock()
-        .entry(content)
-        .or_default()
-        .clone();
+    let flight = fixture.files[&2].flight(content);
     let running = flight.lock().await;
     let request = peer::encode_request(&peer::Request::Hold {
         content,
@@ -558,7 +569,7 @@ async fn hold_sends_keepalives_while_it_works() {
     let mut replies = fixture.files[&2].answerer()(request);
     assert_eq!(
         replies.next().await.unwrap().unwrap(),
-        peer::encode_response(&peer::ContentResponse::Working)
+        peer::encode(&peer::ContentResponse::Working)
     );
     assert!(fixture.files[&2].inner.pins.lock().is_pinned(&content));
     drop(running);
@@ -736,7 +747,7 @@ fn work_on_files_can_move_between_threads() {
     // Never called: the test is that this compiles.
     let _ = |files: &Files, content: ContentHash| {
         is_send(files.put(path("a"), chunks(b""), None));
-        is_send(files.remove(path("a")));
+        is_send(files.remove(path("a"), Actor::Admin));
         is_send(files.ensure(content));
         is_send(files.run(Shutdown::new()));
         is_send(async {

@@ -7,7 +7,7 @@ use replication::ProposeError;
 use tftp_core::state::{Actor, Command, ContentHash, NewFile, Outcome};
 use tokio::time::sleep;
 
-use super::{FileLimits, FilesOf, Group, PutError};
+use super::{FilesOf, Group, PutError};
 
 /// How long a version stays in the trash, in milliseconds.
 pub(super) const KEPT_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -38,10 +38,7 @@ impl<G: Group> FilesOf<G> {
         self.check_leads()?;
         let (mut ids, mut files, mut pins, mut lost) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for &id in wanted {
-            let file = self
-                .inner
-                .group
-                .local(|state| state.trashed(id).map(NewFile::from));
+            let file = self.local(|state| state.trashed(id).map(NewFile::from));
             pins.extend(file.as_ref().map(|file| self.pin(file.content)));
             match file {
                 Some(file) if self.obtain_intact(&file).await => {
@@ -55,26 +52,10 @@ impl<G: Group> FilesOf<G> {
             return Ok(lost);
         }
         self.replicate_all(&files).await?;
-        let FileLimits {
-            files_max,
-            content_bytes_max,
-        } = self.limits();
-        let command = Command::Undelete {
-            ids,
-            files_max,
-            content_bytes_max,
-        };
-        match self
-            .propose_by(Actor::Undelete, command)
-            .await
-            .map_err(PutError::Propose)?
-        {
-            Outcome::Put { .. } => Ok(lost),
-            Outcome::TooManyFiles => Err(PutError::TooManyFiles { files_max }),
-            // A version was purged meanwhile. This error makes the client retry, which leaves that version out.
-            Outcome::NotFound => Err(PutError::Propose(ProposeError::OutcomeUnknown)),
-            _ => Err(self.too_large()),
-        }
+        let limits = self.limits();
+        self.propose_put(Actor::Undelete, Command::Undelete { ids, limits })
+            .await?;
+        Ok(lost)
     }
 
     /// Returns whether this member has, or could fetch, an intact copy. The scrub does not read the trash.
@@ -107,7 +88,7 @@ impl<G: Group> FilesOf<G> {
     }
 
     pub(super) async fn expire_trash(&self, now_ms: u64) {
-        let expired = self.inner.group.local(|state| {
+        let expired = self.local(|state| {
             let expired = state
                 .trash_after(0)
                 .take_while(|(_, old)| now_ms.saturating_sub(old.unix_ms) >= KEPT_MS);
@@ -122,10 +103,7 @@ impl<G: Group> FilesOf<G> {
 
     /// Fetches the missing content that fits on the disk and is not in `tried`, the newest first.
     pub(super) async fn fetch_trash(&self, tried: &mut BTreeSet<ContentHash>) {
-        let trash: Vec<_> = self
-            .inner
-            .group
-            .local(|state| state.trash_after(0).rev().map(|(_, old)| old.file).collect());
+        let trash: Vec<_> = self.local(|state| state.trash_after(0).rev().map(|(_, old)| old.file).collect());
         for file in trash {
             if !self.inner.store.contains(&file.content)
                 && tried.insert(file.content)

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use tftp_core::path::FilePath;
 
 use super::lookup::authenticate;
-use super::{BodySource, HttpServer};
+use super::{BodySource, Found, HttpServer};
 use crate::http::message::{Entry, HttpResponse, Request, Status, listing};
 use crate::rules::names::Resolution;
 use crate::rules::names::map_file::NameRequest;
@@ -19,12 +19,7 @@ const NAME_BYTES_MAX: usize = 1 << 20;
 impl HttpServer {
     /// Builds the response if listings are enabled and the request names a directory. `path` is the name after the name
     /// rules were applied.
-    pub(super) fn list(
-        &self,
-        request: &Request,
-        client: IpAddr,
-        path: Option<&FilePath>,
-    ) -> Option<(HttpResponse, Option<BodySource>)> {
+    pub(super) fn list(&self, request: &Request, client: IpAddr, path: Option<&FilePath>) -> Option<Found> {
         let settings = self.controls.settings();
         let http = settings.declared.http.as_ref();
         if !http.is_some_and(|http| http.limits.list_directories) {
@@ -49,16 +44,16 @@ impl HttpServer {
             return None;
         }
         if !request.name.ends_with('/') {
-            return Some((HttpResponse::moved(&request.target), None));
+            return Some(Err(HttpResponse::moved(&request.target)));
         }
         let page = listing(&name, entries, is_cut).into_bytes();
         let busy = "the server is busy with other directory listings: try again later";
         Some(match settings.naming.memory.try_hold(page) {
-            Some(page) => (
+            Some(page) => Ok((
                 HttpResponse::page(page.len() as u64),
-                Some(BodySource::Memory(page, None)),
-            ),
-            None => (HttpResponse::text(Status::Unavailable, busy), None),
+                BodySource::Memory(page, None),
+            )),
+            None => Err(HttpResponse::text(Status::SERVICE_UNAVAILABLE, busy)),
         })
     }
 

@@ -65,10 +65,10 @@ pub(super) fn check_login(login: &Login, request: &Request) -> Result<(), HttpRe
         return Ok(());
     }
     let (status, text) = match (login.is_anonymous(), &request.credentials) {
-        (false, _) => (Status::Forbidden, "this user has no access to this file"),
-        (true, Some(_)) => (Status::Unauthorized, "the user name or the password is wrong"),
+        (false, _) => (Status::FORBIDDEN, "this user has no access to this file"),
+        (true, Some(_)) => (Status::UNAUTHORIZED, "the user name or the password is wrong"),
         (true, None) => (
-            Status::Unauthorized,
+            Status::UNAUTHORIZED,
             "this file needs a user name and a password (Basic authentication)",
         ),
     };

@@ -9,15 +9,15 @@ mod ranges;
 mod types;
 
 use std::net::SocketAddr;
-use std::ops::Range;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use percent_encoding::percent_decode_str;
 use tftp_core::state::FileVersion;
 
 pub(crate) use body::{Decoder, Framing};
-use conditions::{Conditions, Precondition};
+use conditions::Conditions;
 use credentials::Credentials;
+pub(crate) use http::StatusCode as Status;
 pub(crate) use listing::{Entry, listing};
 pub(crate) use ranges::Part;
 pub(crate) use types::Media;
@@ -83,34 +83,6 @@ pub(crate) enum Parsed {
     Refused(Status, &'static str),
 }
 
-/// The status codes that are used (RFC 9110 §15).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Status {
-    Ok = 200,
-    Created = 201,
-    NoContent = 204,
-    PartialContent = 206,
-    MovedPermanently = 301,
-    NotModified = 304,
-    BadRequest = 400,
-    Unauthorized = 401,
-    Forbidden = 403,
-    NotFound = 404,
-    MethodNotAllowed = 405,
-    RequestTimeout = 408,
-    Conflict = 409,
-    LengthRequired = 411,
-    PreconditionFailed = 412,
-    ContentTooLarge = 413,
-    UnsupportedMediaType = 415,
-    RangeNotSatisfiable = 416,
-    HeadTooLarge = 431,
-    ServerError = 500,
-    NotImplemented = 501,
-    Unavailable = 503,
-    InsufficientStorage = 507,
-}
-
 /// The body of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Body {
@@ -130,40 +102,6 @@ pub(crate) struct HttpResponse {
     pub(crate) body: Body,
 }
 
-impl Status {
-    pub(crate) const fn code(self) -> u16 {
-        self as u16
-    }
-
-    const fn reason(self) -> &'static str {
-        match self {
-            Self::Ok => "OK",
-            Self::Created => "Created",
-            Self::NoContent => "No Content",
-            Self::PartialContent => "Partial Content",
-            Self::MovedPermanently => "Moved Permanently",
-            Self::NotModified => "Not Modified",
-            Self::BadRequest => "Bad Request",
-            Self::Unauthorized => "Unauthorized",
-            Self::Forbidden => "Forbidden",
-            Self::NotFound => "Not Found",
-            Self::MethodNotAllowed => "Method Not Allowed",
-            Self::RequestTimeout => "Request Timeout",
-            Self::Conflict => "Conflict",
-            Self::LengthRequired => "Length Required",
-            Self::PreconditionFailed => "Precondition Failed",
-            Self::ContentTooLarge => "Content Too Large",
-            Self::UnsupportedMediaType => "Unsupported Media Type",
-            Self::RangeNotSatisfiable => "Range Not Satisfiable",
-            Self::HeadTooLarge => "Request Header Fields Too Large",
-            Self::ServerError => "Internal Server Error",
-            Self::NotImplemented => "Not Implemented",
-            Self::Unavailable => "Service Unavailable",
-            Self::InsufficientStorage => "Insufficient Storage",
-        }
-    }
-}
-
 /// Parses the first request in `bytes`.
 pub(crate) fn parse(bytes: &[u8]) -> Parsed {
     let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
@@ -172,74 +110,43 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
         Ok(httparse::Status::Complete(length)) if length <= HEAD_BYTES_MAX => length,
         Ok(httparse::Status::Partial) if bytes.len() < HEAD_BYTES_MAX => return Parsed::Partial,
         Ok(_) | Err(httparse::Error::TooManyHeaders) => {
-            return Parsed::Refused(Status::HeadTooLarge, "the request headers are too large");
-        }
-        Err(_) => return Parsed::Refused(Status::BadRequest, "malformed HTTP request"),
-    };
-    let method = match head.method {
-        Some("GET") => Method::Get,
-        Some("HEAD") => Method::Head,
-        Some("PUT") => Method::Put,
-        _ => Method::Other,
-    };
-    let (authority, target) = split_target(head.path.unwrap_or_default());
-    let name = Vec::from_iter(percent_decode_str(target));
-    let is_http_1_0 = head.version == Some(0);
-    let mut request = Request {
-        method,
-        name: base::bytes::escape(&name).into_owned(),
-        target: target.to_owned(),
-        query: query_of(head.path.unwrap_or_default()).to_owned(),
-        host: String::new(),
-        user_agent: String::new(),
-        credentials: None,
-        server: None,
-        keeps_alive: keeps_alive(head.headers, is_http_1_0),
-        is_http_1_0,
-        body: None,
-        expects_continue: false,
-        is_partial: false,
-        is_encoded: false,
-        conditions: Conditions::default(),
-    };
-    if let Err(why) = check_host(head.headers, is_http_1_0) {
-        return Parsed::Refused(Status::BadRequest, why);
-    }
-    for field in head.headers.iter() {
-        // None of the fields that we interpret has a valid non-UTF-8 value, so treat such values as empty.
-        let value = str::from_utf8(field.value).unwrap_or_default().trim_ascii();
-        if let Err((status, why)) = request.take(field.name, value) {
-            return Parsed::Refused(status, why);
-        }
-    }
-    if let Some(authority) = authority {
-        // RFC 9112 §3.2.2: the target's host replaces `Host`. RFC 9110 §4.2.4 forbids credentials in it.
-        if authority.is_empty() || !is_host(authority.as_bytes()) {
-            return Parsed::Refused(Status::BadRequest, "the request target has no valid host");
-        }
-        authority.clone_into(&mut request.host);
-    }
-    // RFC 9112 §2.2 allows bare line feeds, which simple clients send. A proxy may not see them as line ends, and so
-    // disagree on where the request ends: read neither a body nor a further request.
-    if body::has_bare_line_feed(&bytes[..length]) {
-        if request.has_body() {
             return Parsed::Refused(
-                Status::BadRequest,
-                "the lines of a request with a body must end with CRLF",
+                Status::REQUEST_HEADER_FIELDS_TOO_LARGE,
+                "the request headers are too large",
             );
         }
-        request.keeps_alive = false;
+        Err(_) => return Parsed::Refused(Status::BAD_REQUEST, "malformed HTTP request"),
+    };
+    match Request::try_new(&head, &bytes[..length]) {
+        Ok(request) => Parsed::Request(Box::new(request), length),
+        Err((status, why)) => Parsed::Refused(status, why),
     }
-    Parsed::Request(Box::new(request), length)
+}
+
+/// Why a request is invalid.
+type Invalid = (Status, &'static str);
+
+const fn bad(why: &'static str) -> Invalid {
+    (Status::BAD_REQUEST, why)
+}
+
+/// The values of the header fields with this name.
+fn values<'a>(fields: &[httparse::Header<'a>], name: &str) -> impl DoubleEndedIterator<Item = &'a [u8]> {
+    let named = fields
+        .iter()
+        .filter(move |field| field.name.eq_ignore_ascii_case(name));
+    named.map(|field| field.value.trim_ascii())
+}
+
+/// None of the fields that we interpret has a valid non-UTF-8 value, so such values count as empty.
+fn text(value: &[u8]) -> &str {
+    str::from_utf8(value).unwrap_or_default()
 }
 
 /// Whether the connection stays open after the response (RFC 9112 §9.3).
 fn keeps_alive(fields: &[httparse::Header<'_>], is_http_1_0: bool) -> bool {
     let has = |option: &[u8]| {
-        let connection = fields
-            .iter()
-            .filter(|field| field.name.eq_ignore_ascii_case("connection"));
-        let mut options = connection.flat_map(|field| field.value.split(|byte| *byte == b','));
+        let mut options = values(fields, "connection").flat_map(|value| value.split(|byte| *byte == b','));
         options.any(|sent| sent.trim_ascii().eq_ignore_ascii_case(option))
     };
     !has(b"close") && (!is_http_1_0 || has(b"keep-alive"))
@@ -252,32 +159,43 @@ fn is_host(text: &[u8]) -> bool {
 }
 
 /// RFC 9112 §3.2: a request needs exactly one valid `Host` header. HTTP/1.0 may omit it.
-fn check_host(fields: &[httparse::Header<'_>], is_http_1_0: bool) -> Result<(), &'static str> {
-    let mut hosts = fields
-        .iter()
-        .filter(|field| field.name.eq_ignore_ascii_case("host"));
+fn check_host(fields: &[httparse::Header<'_>], is_http_1_0: bool) -> Result<(), Invalid> {
+    let mut hosts = values(fields, "host");
     match (hosts.next(), hosts.next()) {
         (None, _) if is_http_1_0 => Ok(()),
-        (Some(host), None) if is_host(host.value.trim_ascii()) => Ok(()),
-        _ => Err("the request needs exactly one valid Host header"),
+        (Some(host), None) if is_host(host) => Ok(()),
+        _ => Err(bad("the request needs exactly one valid Host header")),
     }
 }
 
-/// Determines the body framing from the value of `Transfer-Encoding` (RFC 9112 §6.1 and §6.3).
-fn transfer_coding(value: &str, is_http_1_0: bool) -> Result<Framing, (Status, &'static str)> {
-    let mut codings = value.rsplit(',').map(str::trim_ascii);
+/// Determines how the body ends, if there is one (RFC 9112 §6.3).
+fn framing(fields: &[httparse::Header<'_>], is_http_1_0: bool) -> Result<Option<Framing>, Invalid> {
+    let lengths = values(fields, "content-length").map(|value| content_length(text(value)));
+    let codings = values(fields, "transfer-encoding").map(|value| transfer_coding(text(value), is_http_1_0));
+    let mut framings = lengths.chain(codings);
+    let first = framings.next().transpose()?;
+    // An ambiguous body length enables request smuggling (RFC 9112 §11.2).
+    let why = "the request has more than one Content-Length or Transfer-Encoding header";
+    framings.next().map_or(Ok(first), |_| Err(bad(why)))
+}
+
+fn content_length(value: &str) -> Result<Framing, Invalid> {
+    match value.parse() {
+        Ok(length) if value.bytes().all(|byte| byte.is_ascii_digit()) => Ok(Framing::Sized(length)),
+        _ => Err(bad("Content-Length is not a valid number")),
+    }
+}
+
+/// Parses the value of `Transfer-Encoding` (RFC 9112 §6.1).
+fn transfer_coding(value: &str, is_http_1_0: bool) -> Result<Framing, Invalid> {
+    let last = value.rsplit(',').next().unwrap_or_default().trim_ascii();
     if is_http_1_0 {
-        Err((Status::BadRequest, "Transfer-Encoding is not allowed in HTTP/1.0"))
-    } else if !codings
-        .next()
-        .is_some_and(|last| last.eq_ignore_ascii_case("chunked"))
-    {
-        Err((Status::BadRequest, "the last transfer coding must be `chunked`"))
-    } else if codings.next().is_some() {
-        Err((
-            Status::NotImplemented,
-            "only the `chunked` transfer coding is supported",
-        ))
+        Err(bad("Transfer-Encoding is not allowed in HTTP/1.0"))
+    } else if !last.eq_ignore_ascii_case("chunked") {
+        Err(bad("the last transfer coding must be `chunked`"))
+    } else if value.contains(',') {
+        let why = "only the `chunked` transfer coding is supported";
+        Err((Status::NOT_IMPLEMENTED, why))
     } else {
         Ok(Framing::Chunked)
     }
@@ -302,40 +220,50 @@ fn query_of(target: &str) -> &str {
 }
 
 impl Request {
-    fn take(&mut self, name: &str, value: &str) -> Result<(), (Status, &'static str)> {
-        let is = |known: &str| name.eq_ignore_ascii_case(known);
-        if is("transfer-encoding") || is("content-length") {
-            // An ambiguous body length enables request smuggling (RFC 9112 §11.2).
-            if self.body.is_some() {
-                return Err((
-                    Status::BadRequest,
-                    "the request has more than one Content-Length or Transfer-Encoding header",
-                ));
-            }
-            self.body = Some(if is("content-length") {
-                let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
-                let length = value.parse().ok().filter(|_| is_number);
-                Framing::Sized(length.ok_or((Status::BadRequest, "Content-Length is not a valid number"))?)
-            } else {
-                transfer_coding(value, self.is_http_1_0)?
-            });
-        } else if is("expect") {
-            // RFC 9110 §10.1.1: HTTP/1.0 has no interim responses.
-            self.expects_continue = !self.is_http_1_0 && value.eq_ignore_ascii_case("100-continue");
-        } else if is("host") {
-            value.clone_into(&mut self.host);
-        } else if is("user-agent") {
-            value.clone_into(&mut self.user_agent);
-        } else if is("authorization") {
-            self.credentials = Credentials::parse(value);
-        } else if is("content-range") {
-            self.is_partial = true;
-        } else if is("content-encoding") {
-            self.is_encoded = !value.eq_ignore_ascii_case("identity");
-        } else {
-            self.conditions.take(name, value);
+    /// Interprets a complete head, which was parsed from the bytes `sent`.
+    fn try_new(head: &httparse::Request<'_, '_>, sent: &[u8]) -> Result<Self, Invalid> {
+        let (fields, is_http_1_0) = (&*head.headers, head.version == Some(0));
+        let field = |name: &str| values(fields, name).next_back().map(text);
+        let (authority, target) = split_target(head.path.unwrap_or_default());
+        check_host(fields, is_http_1_0)?;
+        let body = framing(fields, is_http_1_0)?;
+        // RFC 9112 §3.2.2: the target's host replaces `Host`. RFC 9110 §4.2.4 forbids credentials in it.
+        if authority.is_some_and(|host| host.is_empty() || !is_host(host.as_bytes())) {
+            return Err(bad("the request target has no valid host"));
         }
-        Ok(())
+        // RFC 9112 §2.2 allows bare line feeds, which simple clients send. A proxy may not see them as line ends, and so
+        // disagree on where the request ends: read neither a body nor a further request.
+        let has_bare_line_feed = body::has_bare_line_feed(sent);
+        let expects_continue =
+            field("expect").is_some_and(|value| value.eq_ignore_ascii_case("100-continue"));
+        let request = Self {
+            method: match head.method {
+                Some("GET") => Method::Get,
+                Some("HEAD") => Method::Head,
+                Some("PUT") => Method::Put,
+                _ => Method::Other,
+            },
+            name: base::bytes::escape(&Vec::from_iter(percent_decode_str(target))).into_owned(),
+            target: target.to_owned(),
+            query: query_of(head.path.unwrap_or_default()).to_owned(),
+            host: authority.or(field("host")).unwrap_or_default().to_owned(),
+            user_agent: field("user-agent").unwrap_or_default().to_owned(),
+            credentials: field("authorization").and_then(Credentials::parse),
+            server: None,
+            keeps_alive: keeps_alive(fields, is_http_1_0) && !has_bare_line_feed,
+            is_http_1_0,
+            body,
+            // RFC 9110 §10.1.1: HTTP/1.0 has no interim responses.
+            expects_continue: expects_continue && !is_http_1_0,
+            is_partial: field("content-range").is_some(),
+            is_encoded: field("content-encoding")
+                .is_some_and(|value| !value.eq_ignore_ascii_case("identity")),
+            conditions: Conditions::of(field),
+        };
+        if has_bare_line_feed && request.has_body() {
+            return Err(bad("the lines of a request with a body must end with CRLF"));
+        }
+        Ok(request)
     }
 
     /// Whether the request has a non-empty body.
@@ -350,117 +278,96 @@ impl Request {
     pub(crate) fn upload(&self) -> Result<(Framing, bool), HttpResponse> {
         let refused = |status, text: &str| Err(HttpResponse::text(status, text));
         if self.is_partial {
-            return refused(
-                Status::BadRequest,
-                "partial uploads are not supported: omit Content-Range",
-            );
+            let text = "partial uploads are not supported: omit Content-Range";
+            return refused(Status::BAD_REQUEST, text);
         }
         if self.is_encoded {
             let text = "the file would be stored compressed: send it without Content-Encoding";
-            return refused(Status::UnsupportedMediaType, text);
+            return refused(Status::UNSUPPORTED_MEDIA_TYPE, text);
         }
         let Some(overwrite) = self.conditions.overwrite() else {
             let text = "the only precondition supported for uploads is `If-None-Match: *`";
-            return refused(Status::NotImplemented, text);
+            return refused(Status::NOT_IMPLEMENTED, text);
         };
-        match self.body {
-            Some(framing) => Ok((framing, overwrite)),
-            None => refused(
-                Status::LengthRequired,
-                "an upload needs Content-Length or chunked Transfer-Encoding",
-            ),
-        }
+        let Some(framing) = self.body else {
+            let text = "an upload needs Content-Length or chunked Transfer-Encoding";
+            return refused(Status::LENGTH_REQUIRED, text);
+        };
+        Ok((framing, overwrite))
     }
 
     /// Builds the response for `file`, honouring the request's preconditions and ranges.
     pub(crate) fn respond(&self, file: &FileVersion, media: Media) -> HttpResponse {
-        let tag = format!("\"{}\"", file.content);
-        let modified = SystemTime::UNIX_EPOCH + std::time::Duration::from_millis(file.modified_unix_ms);
-        let validators = vec![
-            ("ETag", tag.clone()),
-            ("Last-Modified", httpdate::fmt_http_date(modified)),
-        ];
-        match self.conditions.check(&tag, file.modified_unix_ms / 1000) {
-            Precondition::Holds => {}
-            Precondition::Unchanged => {
-                return HttpResponse {
-                    status: Status::NotModified,
-                    fields: validators,
-                    body: Body::Nothing,
-                };
-            }
-            Precondition::Fails => {
-                return HttpResponse::text(
-                    Status::PreconditionFailed,
-                    "the file has changed and no longer matches the request's precondition",
-                );
-            }
+        let (tag, modified) = (entity_tag(file), file.modified_unix_ms / 1000);
+        if !self.conditions.expects(&tag, modified) {
+            let text = "the file has changed and no longer matches the request's precondition";
+            return HttpResponse::text(Status::PRECONDITION_FAILED, text);
         }
-        let ranges = self
-            .conditions
-            .ranges(&tag, file.modified_unix_ms / 1000, file.size);
-        let mut response = HttpResponse::file(file, media, ranges);
-        if response.status != Status::RangeNotSatisfiable {
-            response.fields.splice(..0, validators);
+        let date = httpdate::fmt_http_date(SystemTime::UNIX_EPOCH + Duration::from_secs(modified));
+        let validated = |status, body| {
+            HttpResponse::new(status, body)
+                .with("ETag", &tag)
+                .with("Last-Modified", &date)
+        };
+        if self.conditions.knows(&tag, modified) {
+            return validated(Status::NOT_MODIFIED, Body::Nothing);
         }
-        response
-    }
-}
-
-impl HttpResponse {
-    /// The response with the satisfiable `ranges` of `file`, or with all of it.
-    fn file(file: &FileVersion, media: Media, ranges: Option<Vec<Range<u64>>>) -> Self {
         let (mut media_type, mut content_range) = (media.media_type.to_owned(), None);
-        let (status, parts) = match ranges {
-            None => (Status::Ok, Part::only(0..file.size)),
-            Some(ranges) if ranges.is_empty() => {
+        let (status, parts) = match self.conditions.ranges(&tag, modified, file.size).as_deref() {
+            None => (Status::OK, Part::only(0..file.size)),
+            Some([]) => {
                 let text = "the requested range is outside the file";
-                let mut response = Self::text(Status::RangeNotSatisfiable, text);
-                let size = format!("bytes */{}", file.size);
-                response.fields.push(("Content-Range", size));
-                return response;
+                let response = HttpResponse::text(Status::RANGE_NOT_SATISFIABLE, text);
+                return response.with("Content-Range", format!("bytes */{}", file.size));
             }
-            Some(ranges) if ranges.len() == 1 => {
-                content_range = Some(ranges::content_range(&ranges[0], file.size));
-                (Status::PartialContent, Part::only(ranges[0].clone()))
+            Some([range]) => {
+                content_range = Some(("Content-Range", ranges::content_range(range, file.size)));
+                (Status::PARTIAL_CONTENT, Part::only(range.clone()))
             }
             Some(ranges) => {
                 // No file contains its own hash.
                 let boundary = file.content.to_string();
                 media_type = format!("multipart/byteranges; boundary={boundary}");
-                let parts = ranges::multipart(ranges, file.size, media.media_type, &boundary);
-                (Status::PartialContent, parts)
+                let parts = ranges::multipart(ranges.to_vec(), file.size, media.media_type, &boundary);
+                (Status::PARTIAL_CONTENT, parts)
             }
         };
-        let mut fields = vec![
-            ("Accept-Ranges", "bytes".to_owned()),
-            ("Content-Type", media_type),
+        let mut response = validated(status, Body::File(parts))
+            .with("Accept-Ranges", "bytes")
+            .with("Content-Type", media_type)
             // Disable MIME sniffing, so that a browser runs no file of another type as a page.
-            ("X-Content-Type-Options", "nosniff".to_owned()),
-        ];
-        fields.extend(content_range.map(|range| ("Content-Range", range)));
-        if media.is_sandboxed {
-            fields.push(("Content-Security-Policy", "sandbox".to_owned()));
+            .with("X-Content-Type-Options", "nosniff");
+        response.fields.extend(content_range);
+        match media.is_sandboxed {
+            true => response.with("Content-Security-Policy", "sandbox"),
+            false => response,
         }
-        Self {
-            status,
-            fields,
-            body: Body::File(parts),
-        }
+    }
+}
+
+fn entity_tag(file: &FileVersion) -> String {
+    format!("\"{}\"", file.content)
+}
+
+impl HttpResponse {
+    const fn new(status: Status, body: Body) -> Self {
+        let fields = Vec::new();
+        Self { status, fields, body }
+    }
+
+    fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.fields.push((name, value.into()));
+        self
     }
 
     /// A plain-text response with a one-line message.
     pub(crate) fn text(status: Status, text: &str) -> Self {
-        let mut fields = vec![("Content-Type", "text/plain; charset=utf-8".to_owned())];
-        if status == Status::Unavailable {
-            fields.push(("Retry-After", "1".to_owned()));
-        } else if status == Status::Unauthorized {
-            fields.push(("WWW-Authenticate", credentials::CHALLENGE.to_owned()));
-        }
-        Self {
-            status,
-            fields,
-            body: Body::Text(format!("{text}\n")),
+        let body = Body::Text(format!("{text}\n"));
+        let response = Self::new(status, body).with("Content-Type", "text/plain; charset=utf-8");
+        match status {
+            Status::SERVICE_UNAVAILABLE => response.with("Retry-After", "1"),
+            Status::UNAUTHORIZED => response.with("WWW-Authenticate", credentials::CHALLENGE),
+            _ => response,
         }
     }
 
@@ -474,49 +381,32 @@ impl HttpResponse {
         } else {
             ("this server is read-only: use GET or HEAD", "GET, HEAD")
         };
-        let mut response = Self::text(Status::MethodNotAllowed, text);
-        response.fields.push(("Allow", methods.to_owned()));
-        response
+        Self::text(Status::METHOD_NOT_ALLOWED, text).with("Allow", methods)
     }
 
     /// The response to a successful upload: 201 if the file `is_new`, otherwise 204.
     pub(crate) fn stored(file: &FileVersion, is_new: bool) -> Self {
-        Self {
-            status: if is_new {
-                Status::Created
-            } else {
-                Status::NoContent
-            },
-            fields: vec![("ETag", format!("\"{}\"", file.content))],
-            body: Body::Nothing,
-        }
+        let status = if is_new {
+            Status::CREATED
+        } else {
+            Status::NO_CONTENT
+        };
+        Self::new(status, Body::Nothing).with("ETag", entity_tag(file))
     }
 
     /// The response for a directory listing of `bytes` bytes.
     pub(crate) fn page(bytes: u64) -> Self {
-        Self {
-            status: Status::Ok,
-            fields: vec![
-                ("Content-Type", "text/html; charset=utf-8".to_owned()),
-                (
-                    "Content-Security-Policy",
-                    "sandbox; default-src 'none'".to_owned(),
-                ),
-            ],
-            body: Body::File(Part::only(0..bytes)),
-        }
+        Self::new(Status::OK, Body::File(Part::only(0..bytes)))
+            .with("Content-Type", "text/html; charset=utf-8")
+            .with("Content-Security-Policy", "sandbox; default-src 'none'")
     }
 
     /// Redirects a request for the directory `target` to the same path with a trailing slash.
     pub(crate) fn moved(target: &str) -> Self {
-        let mut response = Self::text(
-            Status::MovedPermanently,
-            "this is a directory: add a trailing slash",
-        );
+        let text = "this is a directory: add a trailing slash";
         // A location that starts with two slashes would redirect to another host.
         let path = target.trim_start_matches(['/', '\\']);
-        response.fields.push(("Location", format!("/{path}/")));
-        response
+        Self::text(Status::MOVED_PERMANENTLY, text).with("Location", format!("/{path}/"))
     }
 
     /// The length of the body in bytes, also for `HEAD` requests.
@@ -530,14 +420,10 @@ impl HttpResponse {
 
     /// Encodes the status line and header fields (RFC 9112 §4 and §5). Without `request`, adds `Connection: close`.
     pub(crate) fn head(&self, request: Option<&Request>, now: SystemTime) -> Vec<u8> {
-        let mut head = format!(
-            "HTTP/1.1 {} {}\r\nDate: {}\r\n",
-            self.status.code(),
-            self.status.reason(),
-            httpdate::fmt_http_date(now)
-        );
+        let date = httpdate::fmt_http_date(now);
+        let mut head = format!("HTTP/1.1 {}\r\nDate: {date}\r\n", self.status);
         // RFC 9110 §8.6: 204 and 304 responses have no body, so omit `Content-Length`.
-        if !matches!(self.status, Status::NotModified | Status::NoContent) {
+        if !matches!(self.status, Status::NOT_MODIFIED | Status::NO_CONTENT) {
             head.push_str(&format!("Content-Length: {}\r\n", self.length()));
         }
         for (name, value) in &self.fields {

@@ -29,7 +29,7 @@ impl<'a> Report<'a> {
         response: &HttpResponse,
         source: Option<&BodySource>,
     ) -> Self {
-        let status = response.status.code();
+        let status = response.status.as_u16();
         metrics.http_request(status);
         let name = request.map_or("", |request| &request.name);
         let mut record = request_log::record(Protocol::Http, Some(client.ip()), name);

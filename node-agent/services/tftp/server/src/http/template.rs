@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tftp_core::path::FilePath;
 
-use super::{BodySource, HttpServer, version_of};
+use super::{BodySource, Found, HttpServer, version_of};
 use crate::http::message::{HttpResponse, Media, Method, Request, Status};
 use crate::rules::boot::BootFault;
 use crate::rules::names::RuleSettings;
@@ -21,7 +21,7 @@ impl HttpServer {
         (request, client): (&'a Request, IpAddr),
         (path, terms): (FilePath, RuleSettings),
         declined: &'a [FilePath],
-    ) -> BoxFuture<'a, (HttpResponse, Option<BodySource>)> {
+    ) -> BoxFuture<'a, Found> {
         async move {
             let asked = TemplateRequest {
                 host: request.host.clone(),
@@ -30,42 +30,37 @@ impl HttpServer {
                 ..TemplateRequest::new(&request.name, client, request.server.map(|server| server.ip()))
             };
             let naming = self.controls.settings().naming.clone();
-            let respond = |bytes, path: FilePath| {
-                // A template's own extension often says only that it is a template.
-                let media = Media::of([&request.name, path.as_str()], true);
-                let response = request.respond(&version_of(&bytes), media);
-                (response, Some(BodySource::Memory(bytes, Some(path))))
-            };
-            if let Some(generated) = &terms.generated {
+            let bytes = if let Some(generated) = &terms.generated {
                 let is_get = request.method == Method::Get;
-                return match naming
-                    .generate(&self.files, (&path, generated), &asked, is_get)
-                    .await
-                {
-                    Ok(bytes) => respond(bytes, path),
-                    Err(fault) => (boot_refusal(&fault), None),
-                };
-            }
-            match naming.render(&self.files, &path, &terms, &asked).await {
-                Ok(bytes) => respond(bytes, path),
-                Err(RenderError::Declined(_)) => {
-                    self.respond(request, client, &[declined, &[path]].concat()).await
+                let script = naming.generate(&self.files, (&path, generated), &asked, is_get);
+                script.await.map_err(|fault| {
+                    let status = match fault {
+                        BootFault::Unavailable(_) => Status::SERVICE_UNAVAILABLE,
+                        BootFault::Refused(_) => Status::CONFLICT,
+                        BootFault::Faulty(_) => Status::INTERNAL_SERVER_ERROR,
+                    };
+                    HttpResponse::text(status, &fault.to_string())
+                })
+            } else {
+                match naming.render(&self.files, &path, &terms, &asked).await {
+                    Ok(bytes) => Ok(bytes),
+                    Err(RenderError::Declined(_)) => {
+                        return self.respond(request, client, &[declined, &[path]].concat()).await;
+                    }
+                    Err(error @ RenderError::Busy) => Err(HttpResponse::text(
+                        Status::SERVICE_UNAVAILABLE,
+                        &error.to_string(),
+                    )),
+                    Err(RenderError::Failed(reason)) => {
+                        Err(HttpResponse::text(Status::INTERNAL_SERVER_ERROR, &reason))
+                    }
                 }
-                Err(error @ RenderError::Busy) => {
-                    (HttpResponse::text(Status::Unavailable, &error.to_string()), None)
-                }
-                Err(RenderError::Failed(reason)) => (HttpResponse::text(Status::ServerError, &reason), None),
-            }
+            }?;
+            // A template's own extension often says only that it is a template.
+            let media = Media::of([&request.name, path.as_str()], true);
+            let response = request.respond(&version_of(&bytes), media);
+            Ok((response, BodySource::Memory(bytes, Some(path))))
         }
         .boxed()
     }
-}
-
-fn boot_refusal(fault: &BootFault) -> HttpResponse {
-    let status = match fault {
-        BootFault::Unavailable(_) => Status::Unavailable,
-        BootFault::Refused(_) => Status::Conflict,
-        BootFault::Faulty(_) => Status::ServerError,
-    };
-    HttpResponse::text(status, &fault.to_string())
 }

@@ -134,7 +134,7 @@ impl HttpServer {
         };
         let Some(_slot) = self.uploading.take().await else {
             let text = "too many uploads on this server: try again later";
-            return Ok((HttpResponse::text(Status::Unavailable, text), false));
+            return Ok((HttpResponse::text(Status::SERVICE_UNAVAILABLE, text), false));
         };
         if request.expects_continue {
             connection.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").await?;
@@ -151,7 +151,7 @@ impl HttpServer {
         let is_new = found.as_ref() != Some(&path);
         if is_new && found.is_some() && !overwrite {
             let text = "a file whose name differs only in letter case already exists";
-            return Ok((HttpResponse::text(Status::Conflict, text), false));
+            return Ok((HttpResponse::text(Status::CONFLICT, text), false));
         }
         let mut incoming = UploadBody {
             connection,
@@ -179,7 +179,7 @@ impl HttpServer {
             }
             Err(_) if incoming.is_too_large() => ("too_large", self.too_large()),
             Err(_) if incoming.is_displaced => {
-                ("too_slow", HttpResponse::text(Status::RequestTimeout, TOO_SLOW))
+                ("too_slow", HttpResponse::text(Status::REQUEST_TIMEOUT, TOO_SLOW))
             }
             Err(declined) => {
                 warn!(
@@ -205,7 +205,7 @@ impl HttpServer {
         client: IpAddr,
     ) -> Result<(FilePath, Framing, bool), HttpResponse> {
         let settings = self.settings().await?;
-        let forbidden = |text: &str| HttpResponse::text(Status::Forbidden, text);
+        let forbidden = |text: &str| HttpResponse::text(Status::FORBIDDEN, text);
         if self.absent.is_some() {
             return Err(forbidden(
                 "this server is a cache: upload the file to its upstream group",
@@ -235,7 +235,7 @@ impl HttpServer {
     fn too_large(&self) -> HttpResponse {
         let bytes_max = self.controls.settings().uploads.bytes_max;
         let text = format!("the file is too large: the upload limit is {bytes_max} bytes");
-        HttpResponse::text(Status::ContentTooLarge, &text)
+        HttpResponse::text(Status::PAYLOAD_TOO_LARGE, &text)
     }
 }
 
@@ -244,12 +244,12 @@ fn response_for(declined: &Declined, request: &Request) -> HttpResponse {
     let status = match declined.kind {
         // RFC 9110 §13.1.2: the client's own `If-None-Match` failed, which is 412 and not 409.
         DeclineKind::Exists if request.upload().is_ok_and(|(_, overwrite)| !overwrite) => {
-            Status::PreconditionFailed
+            Status::PRECONDITION_FAILED
         }
-        DeclineKind::Exists => Status::Conflict,
-        DeclineKind::NoRoom => Status::InsufficientStorage,
-        DeclineKind::Broken => Status::BadRequest,
-        DeclineKind::NoLeader | DeclineKind::Failed => Status::Unavailable,
+        DeclineKind::Exists => Status::CONFLICT,
+        DeclineKind::NoRoom => Status::INSUFFICIENT_STORAGE,
+        DeclineKind::Broken => Status::BAD_REQUEST,
+        DeclineKind::NoLeader | DeclineKind::Failed => Status::SERVICE_UNAVAILABLE,
     };
     HttpResponse::text(status, &declined.reason)
 }

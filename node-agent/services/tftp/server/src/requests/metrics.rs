@@ -1,5 +1,6 @@
 //! The Prometheus metrics of the TFTP service.
 
+use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 use tftp_core::state::SessionId;
 use tftp_core::transfer::End;
@@ -89,7 +90,7 @@ impl Metrics {
     /// # Errors
     /// When they are already registered.
     pub fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let metrics = Self::new()?;
+        let metrics = Self::new(registry)?;
         // Export each counter from 0. If it only appeared with its first event, Prometheus' `increase` would miss that
         // event.
         for (counter, labels) in [
@@ -102,31 +103,15 @@ impl Metrics {
             for label in labels {
                 counter.with_label_values(&[label]);
             }
-            registry.register(Box::new(counter.clone()))?;
         }
-        for counter in [
-            &metrics.bytes,
-            &metrics.uploaded_bytes,
-            &metrics.http_bytes,
-            &metrics.packets,
-            &metrics.received,
-            &metrics.relayed,
-            &metrics.resumed,
-        ] {
-            registry.register(Box::new(counter.clone()))?;
-        }
-        registry.register(Box::new(metrics.sessions.clone()))?;
-        registry.register(Box::new(metrics.leading.clone()))?;
-        registry.register(Box::new(metrics.open_seconds.clone()))?;
         Ok(metrics)
     }
 
-    fn new() -> Result<Self, prometheus::Error> {
-        let counter = |name: &str, help: &str| IntCounter::new(format!("quorate_tftp_{name}"), help);
-        let by = |name: &str, help: &str, label: &str| {
-            IntCounterVec::new(Opts::new(format!("quorate_tftp_{name}"), help), &[label])
-        };
-        let gauge = |name: &str, help: &str| IntGauge::new(format!("quorate_tftp_{name}"), help);
+    fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
+        let options = |name: &str, help: &str| Opts::new(format!("quorate_tftp_{name}"), help);
+        let counter = |name, help| registered(registry, IntCounter::with_opts(options(name, help))?);
+        let by = |name, help, label| registered(registry, IntCounterVec::new(options(name, help), &[label])?);
+        let gauge = |name, help| registered(registry, IntGauge::with_opts(options(name, help))?);
         let open_seconds = HistogramOpts::new(
             "quorate_tftp_open_seconds",
             "Time from a TFTP read request to the commit of its session, in seconds.",
@@ -174,7 +159,7 @@ impl Metrics {
             )?,
             http_bytes: counter("http_sent_bytes_total", "File bytes sent over HTTP.")?,
             dhcp_requests: by("dhcp_requests_total", "ProxyDHCP requests, by result.", "result")?,
-            open_seconds: Histogram::with_opts(open_seconds)?,
+            open_seconds: registered(registry, Histogram::with_opts(open_seconds)?)?,
             position_table: PositionTable::default(),
             request_log: RequestLog::default(),
         })
@@ -278,4 +263,8 @@ impl Metrics {
     pub fn position(&self, id: SessionId) -> u64 {
         self.position_table.get(id).map_or(0, |position| position.acked)
     }
+}
+
+fn registered<M: Collector + Clone + 'static>(registry: &Registry, metric: M) -> prometheus::Result<M> {
+    registry.register(Box::new(metric.clone())).map(|()| metric)
 }

@@ -359,8 +359,10 @@ mod tests {
             };
             let put = Command::PutNew {
                 file,
-                files_max: 9,
-                content_bytes_max: 9,
+                limits: tftp_core::state::FileLimits {
+                    files_max: 9,
+                    content_bytes_max: 9,
+                },
             };
             state.apply(LogTime { unix_ms: 1, index }, put);
         }

@@ -19,6 +19,7 @@ use tftp_core::state::{ContentHash, TftpState};
 use tftp_server::boot::content::{Content, HEAD_BYTES};
 use tftp_server::boot::inventory::{Change, Declared, Profile};
 use tftp_server::boot::{Platform, ProfileName};
+use tftp_server::files::{ExpectedContent, PutMode};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -190,7 +191,12 @@ impl Adapter {
             bail!("it {fault}");
         }
         let body = stream::iter([Ok(Bytes::from(head))]).chain(body);
-        Ok(self.files.put_verified(path.clone(), body, wanted.hash).await?)
+        let expected = ExpectedContent {
+            size: None,
+            content: Some(wanted.hash),
+        };
+        let put = self.files.put_as(path.clone(), body, expected, PutMode::Replace);
+        Ok(put.await.map(drop)?)
     }
 }
 

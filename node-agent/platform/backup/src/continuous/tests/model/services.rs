@@ -145,8 +145,10 @@ fn put(name: &str) -> tftp_core::state::Command {
             content: ContentHash(Sha256::digest(name).into()),
             size: name.len() as u64,
         },
-        files_max: 1000,
-        content_bytes_max: 1 << 20,
+        limits: tftp_core::state::FileLimits {
+            files_max: 1000,
+            content_bytes_max: 1 << 20,
+        },
     }
 }
 

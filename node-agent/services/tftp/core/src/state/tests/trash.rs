@@ -27,8 +27,10 @@ fn undelete(id: u64) -> Command {
         Actor::Undelete,
         Command::Undelete {
             ids: vec![id],
-            files_max: 9,
-            content_bytes_max: 99,
+            limits: FileLimits {
+                files_max: 9,
+                content_bytes_max: 99,
+            },
         },
     )
 }
@@ -134,8 +136,10 @@ fn upload_keeps_its_sender_through_the_trash_and_a_snapshot_until_it_is_replaced
     let (path, switch) = (FilePath::try_new("a").unwrap(), [192, 0, 2, 7].into());
     let undelete = Command::Undelete {
         ids: vec![1],
-        files_max: 9,
-        content_bytes_max: 99,
+        limits: FileLimits {
+            files_max: 9,
+            content_bytes_max: 99,
+        },
     };
     let mut state = TftpState::default();
     for (index, (command, sender)) in (1..).zip([

@@ -20,8 +20,10 @@ fn state_after(loader: Loader, targets: &[Target]) -> TftpState {
     });
     let put = Command::Put {
         files: files.collect(),
-        files_max: 100,
-        content_bytes_max: 100,
+        limits: tftp_core::state::FileLimits {
+            files_max: 100,
+            content_bytes_max: 100,
+        },
     };
     let attachment = |name: &str| Attachment {
         stored: format!("1-{name}"),

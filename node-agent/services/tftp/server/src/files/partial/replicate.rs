@@ -76,11 +76,6 @@ fn encode(message: &UploadRequest, bytes: &[u8]) -> Bytes {
     request.into()
 }
 
-fn encode_response(response: &UploadResponse) -> Result<Bytes, AskError> {
-    let bytes = postcard::to_stdvec(response).map_err(|error| AskError(error.to_string()))?;
-    Ok(bytes.into())
-}
-
 impl<G: Group> FilesOf<G> {
     /// Replicates a partial upload to all other voters until the future is dropped.
     pub(super) async fn replicate_upload(&self, partial: &PartialUpload) -> Infallible {
@@ -94,14 +89,9 @@ impl<G: Group> FilesOf<G> {
                     copying.push(self.copy_to(peer.id, partial));
                 }
             }
-            let keepalive = timeout(KEEPALIVE_INTERVAL, async {
-                match copying.next().await {
-                    Some(never) => never,
-                    None => std::future::pending().await,
-                }
-            });
-            if let Ok(never) = keepalive.await {
-                match never {}
+            tokio::select! {
+                Some(never) = copying.next() => match never {},
+                () = sleep(KEEPALIVE_INTERVAL) => {}
             }
         }
     }
@@ -148,10 +138,8 @@ impl<G: Group> FilesOf<G> {
         partial: &PartialUpload,
         there: Extent,
     ) -> Result<Extent, PeerFailure> {
-        let (bytes, is_whole) = match partial.part(there.bytes).await {
-            Ok(part) => part,
-            Err(error) => return Err(PeerFailure::Refused(error.to_string())),
-        };
+        let part = partial.part(there.bytes).await;
+        let (bytes, is_whole) = part.map_err(|error| PeerFailure::Refused(error.to_string()))?;
         let append = UploadRequest::Append {
             id: partial.id,
             spec: partial.spec.clone(),
@@ -161,7 +149,7 @@ impl<G: Group> FilesOf<G> {
         match self.request(peer, &append, &bytes).await? {
             (UploadResponse::Here(extent), _) => Ok(extent),
             (UploadResponse::Unable { reason }, _) => Err(PeerFailure::Refused(reason)),
-            (other, _) => Err(PeerFailure::Refused(format!("unexpected response {other:?}"))),
+            (other, _) => Err(PeerFailure::Refused(peer::unexpected(&other))),
         }
     }
 
@@ -197,21 +185,18 @@ impl<G: Group> FilesOf<G> {
 
     pub(super) async fn forget_copies(&self, id: UploadId) {
         let forget = UploadRequest::Forget { id };
-        let requests = self.inner.group.peers().into_iter().map(|peer| {
-            let forget = &forget;
-            async move { drop(self.request(peer.id, forget, &[]).await) }
-        });
+        let peers = self.inner.group.peers();
+        let requests = peers.iter().map(|peer| self.request(peer.id, &forget, &[]));
         futures::future::join_all(requests).await;
     }
 
     /// Recovers the unfinished uploads of previous leaders, the newest for each client, so that this leader can resume
     /// them. Returns once it has everything that a majority had.
     pub async fn recover_uploads(&self) -> Vec<Arc<PartialUpload>> {
-        let here: Vec<_> = self.inner.partials.lock().values().cloned().collect();
-        let mut found: BTreeMap<UploadId, (UploadSpec, Extent, Option<NodeId>)> = here
-            .into_iter()
-            .map(|partial| (partial.id, (partial.spec.clone(), partial.extent(), None)))
-            .collect();
+        let mut found = BTreeMap::new();
+        for partial in self.partials() {
+            found.insert(partial.id, (partial.spec.clone(), partial.extent(), None));
+        }
         let mut responded = BTreeSet::from([self.inner.group.id()]);
         let voters = self.inner.group.peers().into_iter().filter(|peer| peer.voter);
         let mut requests: FuturesUnordered<_> = voters.map(|peer| self.uploads_of(peer.id)).collect();
@@ -271,7 +256,7 @@ impl<G: Group> FilesOf<G> {
         };
         let mut chunks = match self.request(peer, &send, &[]).await {
             Ok((UploadResponse::Here(_), chunks)) => chunks,
-            Ok((other, _)) => return Err(format!("unexpected response {other:?}")),
+            Ok((other, _)) => return Err(peer::unexpected(&other)),
             Err(PeerFailure::Refused(reason)) => return Err(reason),
             Err(PeerFailure::Unreachable) => return Err("the member is unreachable".to_owned()),
         };
@@ -294,13 +279,9 @@ impl<G: Group> FilesOf<G> {
     ) -> Result<(UploadResponse, ReplyStream), PeerFailure> {
         let asked = self.ask(peer, encode(message, bytes)).await;
         let mut responses = asked.map_err(|_| PeerFailure::Unreachable)?;
-        let first = peer::next_message(&mut responses)
-            .await
-            .map_err(PeerFailure::Refused)?;
-        let response = postcard::from_bytes(&first);
-        let response =
-            response.map_err(|error| PeerFailure::Refused(format!("response does not decode: {error}")))?;
-        Ok((response, responses))
+        let first = peer::next_message(&mut responses).await;
+        let response = first.and_then(|first| peer::decode(&first));
+        Ok((response.map_err(PeerFailure::Refused)?, responses))
     }
 
     /// Handles a peer's request about partial uploads. The caller has stripped the version byte.
@@ -318,10 +299,10 @@ impl<G: Group> FilesOf<G> {
                 is_whole,
             } => {
                 let bytes = Bytes::copy_from_slice(bytes);
-                let kept = async move {
-                    encode_response(&files.append_part(id, &spec, (offset, &bytes, is_whole)).await)
-                };
-                stream::once(kept).boxed()
+                let kept = async move { files.append_part(id, &spec, (offset, &bytes, is_whole)).await };
+                stream::once(kept)
+                    .map(|response| Ok(peer::encode(&response)))
+                    .boxed()
             }
             UploadRequest::List => {
                 let partials = self.inner.partials.lock();
@@ -329,7 +310,7 @@ impl<G: Group> FilesOf<G> {
                     .values()
                     .filter(|partial| !partial.is_committed())
                     .map(|partial| (partial.id, partial.spec.clone(), partial.extent()));
-                stream::iter([encode_response(&UploadResponse::Uploads(partials.collect()))]).boxed()
+                peer::respond(&UploadResponse::Uploads(partials.collect()))
             }
             UploadRequest::Send { id, offset } => match self.inner.partials.lock().get(&id).cloned() {
                 Some(partial) => send(partial, offset),
@@ -340,7 +321,7 @@ impl<G: Group> FilesOf<G> {
                 if let Some(partial) = partial {
                     partial.over.request();
                 }
-                stream::iter([encode_response(&UploadResponse::Here(Extent::default()))]).boxed()
+                peer::respond(&UploadResponse::Here(Extent::default()))
             }
         }
     }
@@ -371,8 +352,7 @@ impl<G: Group> FilesOf<G> {
             bytes: size,
             is_whole: true,
         };
-        let partials: Vec<_> = self.inner.partials.lock().values().cloned().collect();
-        for partial in partials.iter().filter(|partial| partial.extent() == whole) {
+        for partial in self.partials().iter().filter(|partial| partial.extent() == whole) {
             drop(partial.stored().await);
         }
     }
@@ -393,15 +373,13 @@ impl PartialUpload {
 /// Builds the response to a `Send` request: the extent of the upload, then its data from `offset` on.
 fn send(partial: Arc<PartialUpload>, offset: u64) -> ReplyStream {
     let extent = partial.extent();
-    let head = stream::iter([encode_response(&UploadResponse::Here(extent))]);
+    let head = peer::respond(&UploadResponse::Here(extent));
     let chunks = stream::try_unfold((partial, offset), move |(partial, offset)| async move {
         if offset >= extent.bytes {
             return Ok(None);
         }
-        let (chunk, _) = partial
-            .part(offset)
-            .await
-            .map_err(|error| AskError(error.to_string()))?;
+        let part = partial.part(offset).await;
+        let (chunk, _) = part.map_err(|error| AskError(error.to_string()))?;
         let next = offset + chunk.len() as u64;
         Ok(Some((chunk, (partial, next))))
     });
@@ -475,7 +453,7 @@ mod tests {
                 "02026e6f".to_owned(),
             ),
         ] {
-            assert_eq!(hex::encode(encode_response(&response).unwrap()), expected);
+            assert_eq!(hex::encode(peer::encode(&response)), expected);
         }
     }
 }

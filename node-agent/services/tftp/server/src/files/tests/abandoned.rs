@@ -50,7 +50,8 @@ async fn put_that_is_given_up_at_any_moment_leaves_nothing() {
                 ..
             } = &*files.inner;
             // A fetch that the leader has asked for ends by itself.
-            until_true(|| flights.lock().is_empty() && pins.lock().is_unused()).await;
+            let is_idle = || flights.lock().values().all(|flight| flight.strong_count() == 0);
+            until_true(|| is_idle() && pins.lock().is_unused()).await;
             assert_eq!(
                 (received.available_permits(), puts.available_permits()),
                 (RECEIVED_MAX, PUTS_MAX)

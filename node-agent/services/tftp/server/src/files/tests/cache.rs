@@ -102,7 +102,7 @@ async fn each_byte_is_fetched_once_however_often_the_link_fails() {
 
     // Another name for the same content costs nothing.
     group.put("copy", &bytes).await.unwrap();
-    group.files[&1].remove(path("image")).await.unwrap();
+    group.files[&1].remove(path("image"), Actor::Admin).await.unwrap();
     run_until(&cache, || has("copy").is_some() && has("image").is_none()).await;
     assert_eq!(came(), 600_000);
 }
@@ -121,7 +121,7 @@ async fn cache_with_another_configuration_removes_files_and_adds_none() {
     *edge.net.config_stamp.lock() = Some((2, 1000));
     *group.net.config_stamp.lock() = Some((2, 2000));
     group.put("new", b"same").await.unwrap();
-    group.files[&1].remove(path("old")).await.unwrap();
+    group.files[&1].remove(path("old"), Actor::Admin).await.unwrap();
     run_until(&cache, || !has("old")).await;
     assert!(has("kept") && !has("new"));
 
@@ -256,7 +256,10 @@ async fn old_menu_and_kernel_stay_until_the_new_kernel_has_arrived() {
     link.seen.breaks_after.store(20, Ordering::Relaxed);
     group.put("kernel-2", &pattern(600_000)).await.unwrap();
     let new = group.put("menu", b"boot kernel-2").await.unwrap();
-    group.files[&1].remove(path("kernel-1")).await.unwrap();
+    group.files[&1]
+        .remove(path("kernel-1"), Actor::Admin)
+        .await
+        .unwrap();
     run_until(&cache, || {
         let named = if has("menu") == Some(old.content) {
             "kernel-1"
@@ -349,7 +352,10 @@ async fn cache_without_its_rules_removes_no_file() {
     let has_it = || edge.net.members[&1].has("secret").is_some();
     run_until(&cache, has_it).await;
     *edge.net.lacks_rules.lock() = true;
-    group.files[&1].remove(path("secret")).await.unwrap();
+    group.files[&1]
+        .remove(path("secret"), Actor::Admin)
+        .await
+        .unwrap();
     run_until(&cache, || {
         !has_it()
             || cache

@@ -15,7 +15,7 @@ async fn removed_file_outlasts_garbage_collection_until_it_expires() {
         &fixture.files[&1],
         fixture.put("a", b"one").await.unwrap().content,
     );
-    files.remove(path("a")).await.unwrap();
+    files.remove(path("a"), Actor::Admin).await.unwrap();
     for (now_ms, is_kept) in [(KEPT_MS, true), (KEPT_MS + 2000, false)] {
         files.expire_trash(now_ms).await;
         collect(files, 0);
@@ -40,7 +40,7 @@ async fn new_member_fetches_the_trash_and_supplies_an_undelete() {
     let fixture = fixture(3).await;
     fixture.net.fail(3, Fault::Down);
     let content = fixture.put("a", b"one").await.unwrap().content;
-    fixture.files[&1].remove(path("a")).await.unwrap();
+    fixture.files[&1].remove(path("a"), Actor::Admin).await.unwrap();
     fixture.net.fail(3, Fault::None);
     fixture.files[&3].fetch_trash(&mut BTreeSet::new()).await;
     collect(&fixture.files[&1], 1);

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::SystemTime;
 
 /// The precondition and range headers of a request.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Conditions {
     if_match: Option<String>,
     if_none_match: Option<String>,
@@ -14,33 +14,17 @@ pub(super) struct Conditions {
     range: Option<String>,
 }
 
-/// The result of evaluating a request's preconditions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Precondition {
-    /// Send the file.
-    Holds,
-    /// The client's copy is current: respond with 304.
-    Unchanged,
-    /// The file is not the version that the client expects: respond with 412.
-    Fails,
-}
-
 impl Conditions {
-    pub(super) fn take(&mut self, name: &str, value: &str) {
-        let is = |known: &str| name.eq_ignore_ascii_case(known);
-        let text = || Some(value.to_owned());
-        if is("if-match") {
-            self.if_match = text();
-        } else if is("if-none-match") {
-            self.if_none_match = text();
-        } else if is("if-modified-since") {
-            self.if_modified_since = seconds(value);
-        } else if is("if-unmodified-since") {
-            self.if_unmodified_since = seconds(value);
-        } else if is("if-range") {
-            self.if_range = text();
-        } else if is("range") {
-            self.range = text();
+    /// `field` returns the value of the header field with that name.
+    pub(super) fn of<'a>(field: impl Fn(&str) -> Option<&'a str>) -> Self {
+        let text = |name| field(name).map(str::to_owned);
+        Self {
+            if_match: text("if-match"),
+            if_none_match: text("if-none-match"),
+            if_modified_since: field("if-modified-since").and_then(seconds),
+            if_unmodified_since: field("if-unmodified-since").and_then(seconds),
+            if_range: text("if-range"),
+            range: text("range"),
         }
     }
 
@@ -56,28 +40,22 @@ impl Conditions {
         }
     }
 
-    /// Evaluates the preconditions in the order of RFC 9110 §13.2.2. `tag` is the file's entity tag, including its
-    /// quotes, and `modified` is in seconds since the Unix epoch.
-    pub(super) fn check(&self, tag: &str, modified: u64) -> Precondition {
-        let is_wanted = match (&self.if_match, self.if_unmodified_since) {
-            (Some(tags), _) => lists(tags, tag, false),
-            (None, Some(since)) => modified <= since,
-            (None, None) => true,
-        };
-        if !is_wanted {
-            return Precondition::Fails;
+    /// Whether the file is the version that the client expects; see [`Self::knows`]. RFC 9110 §13.2.2 checks this first.
+    pub(super) fn expects(&self, tag: &str, modified: u64) -> bool {
+        match &self.if_match {
+            Some(tags) => lists(tags, tag, false),
+            None => self.if_unmodified_since.is_none_or(|since| modified <= since),
         }
-        let is_known = match (&self.if_none_match, self.if_modified_since) {
-            (Some(tags), _) => lists(tags, tag, true),
+    }
+
+    /// Whether the client's copy is current. `tag` is the file's entity tag, including its quotes, and `modified` is in
+    /// seconds since the Unix epoch.
+    pub(super) fn knows(&self, tag: &str, modified: u64) -> bool {
+        match &self.if_none_match {
+            Some(tags) => lists(tags, tag, true),
             // Require equal dates, although RFC 9110 §13.1.3 recommends "earlier or equal". A name rule can map the
             // name to a different file that is older than the client's copy, and the client must then get that file.
-            (None, Some(since)) => modified == since,
-            (None, None) => false,
-        };
-        if is_known {
-            Precondition::Unchanged
-        } else {
-            Precondition::Holds
+            None => self.if_modified_since == Some(modified),
         }
     }
 

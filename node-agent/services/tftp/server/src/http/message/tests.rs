@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::ops::Range;
 
 use expect_test::{Expect, expect};
 use tftp_core::state::ContentHash;
@@ -32,7 +32,7 @@ fn asked(fields: &str) -> (u16, Option<Range<u64>>) {
         Body::File(parts) => Some(parts[0].bytes.clone()),
         Body::Nothing | Body::Text(_) => None,
     };
-    (response.status.code(), bytes)
+    (response.status.as_u16(), bytes)
 }
 
 fn check(request_text: &str, expected: Expect) {
@@ -196,7 +196,7 @@ fn targets_are_names() {
 #[test]
 fn what_cannot_be_served_is_refused() {
     let refused = |text: &str| match parse(text.as_bytes()) {
-        Parsed::Refused(status, _) => status.code(),
+        Parsed::Refused(status, _) => status.as_u16(),
         other => panic!("{text}: {other:?}"),
     };
     assert_eq!(refused("\x16\x03\x01 hello"), 400);
@@ -271,7 +271,7 @@ fn request_with_bare_line_feeds_is_the_last_of_its_connection() {
 fn host_of_an_absolute_target_replaces_the_header() {
     assert_eq!(request("GET http://b:80/c HTTP/1.1\n\n").host, "b:80");
     let with_password = parse(b"GET http://user:password@b/c HTTP/1.0\r\n\r\n");
-    assert!(matches!(with_password, Parsed::Refused(Status::BadRequest, _)));
+    assert!(matches!(with_password, Parsed::Refused(Status::BAD_REQUEST, _)));
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn upload_is_a_whole_file_of_known_length() {
     ] {
         let upload = request(&format!("PUT /a HTTP/1.1\n{fields}\n")).upload();
         assert_eq!(
-            upload.map_err(|response| response.status.code()),
+            upload.map_err(|response| response.status.as_u16()),
             expected,
             "{fields}"
         );
