@@ -9,7 +9,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-use admin_client::AdminClient;
+use admin_client::{AdminClient, ClientError};
+use anyhow::Context as _;
 use base::printable;
 use futures::future::join_all;
 use member::group::{self, GroupDescription, MemberAddress};
@@ -160,16 +161,28 @@ async fn probe(target: &Target) -> anyhow::Result<Option<GroupHealth>> {
             continue;
         };
         let target = dir.into_iter().fold(target.clone(), Target::in_dir);
-        if let Err(error) = target
-            .leader(service)?
-            .ask(|client, _| async move { client.probe().await })
-            .await
-        {
-            writeln!(
-                output::stderr(),
-                "quorate-agent: the probe of the {service} group failed: {error:#}"
-            )?;
-            health = Some(GroupHealth::Down);
+        let ask = |client: AdminClient, _| async move {
+            match client.probe().await {
+                // A refused token, or an older leader, says nothing about the group's disks.
+                Err(refusal @ ClientError::Refused { status, .. })
+                    if matches!(status.as_u16(), 401 | 403 | 404) =>
+                {
+                    Ok(Err(refusal))
+                }
+                probed => probed.map(Ok),
+            }
+        };
+        match target.leader(service)?.ask(ask).await {
+            Ok(asked) => asked.with_context(|| {
+                format!("the {service} group's leader does not take the request for a probe")
+            })?,
+            Err(error) => {
+                writeln!(
+                    output::stderr(),
+                    "quorate-agent: the probe of the {service} group failed: {error:#}"
+                )?;
+                health = Some(GroupHealth::Down);
+            }
         }
     }
     Ok(health)
