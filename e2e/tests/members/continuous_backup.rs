@@ -219,7 +219,8 @@ fn idle_group_uploads_nothing_for_its_write_probe() -> anyhow::Result<()> {
         Ok(())
     })?;
     let before = files()?;
-    eventually("the leader writes a probe", DEADLINE * 2, || {
+    group.cli("status --probe")?;
+    eventually("the probe is covered", DEADLINE, || {
         ensure!(await_archived(&group)?.covered_index > status.covered_index);
         Ok(())
     })?;
