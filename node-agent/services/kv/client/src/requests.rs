@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::response::KvResponse;
 use crate::session::InFlightRequest;
-use crate::transport::SendResult;
+use crate::transport::{SendResult, lacks_quorum};
 use crate::{CallOptions, Client, Error};
 
 /// Default timeout of a request. It matches the store's default.
@@ -82,10 +82,14 @@ impl Client {
     /// Sends an idempotent request, and fails over from member to member until the timeout.
     async fn read(&self, operation: &Operation, terms: CallOptions) -> Result<KvResponse, Error> {
         let wait = Deadlines::new(terms, TIMEOUT);
-        let mut failures = 0;
+        let (mut failures, mut refusal) = (0, None);
         loop {
             let sent = self.attempt(operation, &wait.terms(terms), wait.hard).await;
             let reason = match sent {
+                SendResult::Answer(answer) if lacks_quorum(&answer) => {
+                    refusal = Some(answer);
+                    String::new()
+                }
                 SendResult::Answer(answer) => return Ok(answer),
                 // Status 503 means that this member is unavailable, but another one may not be.
                 SendResult::Refused(503, reason)
@@ -96,7 +100,7 @@ impl Client {
             };
             failures += 1;
             if wait.is_over() {
-                return Err(Error::Unreachable(reason));
+                return refusal.ok_or(Error::Unreachable(reason));
             }
             self.pause(failures).await;
         }
@@ -111,16 +115,24 @@ impl Client {
             .await
             .expect("the semaphore is never closed");
         let wait = Deadlines::new(terms, if terms.is_local { LOCAL_TIMEOUT } else { TIMEOUT });
+        let mut refusals = 0;
         loop {
             let number = match self.number(terms, wait).await? {
                 RequestIdResult::By(number) => number,
                 RequestIdResult::Not => return self.once(operation, terms, wait).await,
                 RequestIdResult::TimedOut => return Ok(KvResponse::timed_out()),
             };
-            match self.numbered_change(operation, terms, wait, &number).await? {
-                Some(answer) => return Ok(answer),
+            match self.numbered_change(operation, terms, wait, &number).await {
+                // That request ID may have been cancelled, so the next member gets a new one.
+                Ok(Some(answer)) if lacks_quorum(&answer) && !wait.is_over() => {
+                    refusals += 1;
+                    self.pause(refusals).await;
+                }
+                Ok(Some(answer)) => return Ok(answer),
                 // The session has expired. This was the first attempt, so nothing was applied: retry in a new session.
-                None => self.0.session.lost(number.ticket.session),
+                Ok(None) => self.0.session.lost(number.ticket.session),
+                Err(Error::Unreachable(_)) if refusals > 0 => return Ok(KvResponse::timed_out()),
+                Err(error) => return Err(error),
             }
         }
     }

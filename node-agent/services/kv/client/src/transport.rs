@@ -112,11 +112,12 @@ impl Transport {
             Ok(response) => answer(response).await,
             Err(sent) => sent,
         };
-        if matches!(
-            sent,
-            SendResult::NotReached(_) | SendResult::InDoubt(_) | SendResult::Refused(503, _)
-        ) {
-            self.prefer_another(number);
+        match &sent {
+            SendResult::Answer(answer) if lacks_quorum(answer) => self.prefer_another(number),
+            SendResult::NotReached(_) | SendResult::InDoubt(_) | SendResult::Refused(503, _) => {
+                self.prefer_another(number)
+            }
+            _ => {}
         }
         sent
     }
@@ -173,6 +174,11 @@ impl Transport {
             }
         })
     }
+}
+
+/// Whether the request has had no effect, and never will, because its member found no quorum. One that is cut off says so at once.
+pub(crate) const fn lacks_quorum(answer: &KvResponse) -> bool {
+    answer.timeout && !answer.unknown && !answer.remembered && answer.outcome.is_none()
 }
 
 /// Reads a response and classifies it.
