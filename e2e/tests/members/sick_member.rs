@@ -51,6 +51,30 @@ fn member_that_is_cut_off_sends_clients_to_the_others() -> anyhow::Result<()> {
             .response()?;
         ensure!(read.0 == 504, "{read:?}");
         curl(url(follower, "/v1/kv/a?consistent=false")).text()?;
+        let subscriber = curl(url(follower, "/v1/bus/job/subscribe"))
+            .args(["-iN"])
+            .command();
+        let subscriber = Process::start("the subscriber", subscriber, machines.scratch().join("bus"))?;
+        subscriber.await_output("200 OK")?;
+        // The subscriber does not reply.
+        curl(url(follower, "/v1/bus/job/send?timeoutMs=3000"))
+            .post("work")
+            .response()?;
+        subscriber.await_output("work")?;
+        for request in [["get", "a"].as_slice(), &["set", "b", "1"]] {
+            let mut ours = std::process::Command::new(e2e::program::agent()?);
+            ours.args([
+                "kv",
+                "--timeout-ms",
+                "20000",
+                "--endpoint",
+                &url(follower, ""),
+                "--endpoint",
+                &url(leader, ""),
+            ])
+            .args(request);
+            process::run(ours, None)?;
+        }
         let endpoints = [1, 2, 3].map(|member| url(member, "")).join(",");
         for _ in 0..12 {
             let mut put = e2e::etcd::client(&[], "etcdctl", &["put", "a", "1"])?;
@@ -124,6 +148,12 @@ fn idle_group_commits_only_the_probes_that_are_asked_for() -> anyhow::Result<()>
         let before = committed()?;
         machines.cli("status --probe")?;
         ensure!(committed()? > before);
+        let wrong = machines.write_file(1, "wrong-token", "w".repeat(40))?;
+        let line = format!(
+            "status --probe --admin {} --token-file {wrong}",
+            machines.admin_address(leader)?
+        );
+        machines.cli_says(&line, 1, "")?;
         let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
         let _stalls = [
             machines.stall_disk(followers[0])?,

@@ -45,7 +45,7 @@ impl Cluster for EtcdService {
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
         // As in etcd 3.6, this needs no token. etcd 3.7 asks for one, but Patroni 3.0 lists the members before it logs in.
-        let caller = self.anonymous(request.metadata())?;
+        let caller = self.needing_quorum(self.anonymous(request.metadata())?, request.metadata().as_ref());
         if request.into_inner().linearizable {
             let barrier = self.handles.reads.barrier();
             barrier.current(caller.deadline, |_| ()).await.map_err(status)?;

@@ -44,6 +44,10 @@ const LEADERLESS_CHECKS_MAX: u32 = 2;
 const CONSISTENT: &str = "quorate-consistent";
 /// Request metadata that only etcd's Go client sends.
 const GO_CLIENT: &str = "client-api-version";
+/// How often that client sends a call.
+const GO_CLIENT_ATTEMPTS: u32 = 100;
+/// With this, they last for 50 s.
+const ATTEMPT_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Bytes that a request may have in addition to its values.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
 
@@ -197,13 +201,18 @@ impl EtcdService {
     }
 
     /// A member that is cut off refuses such a caller at once, with an error on which its client tries another endpoint.
-    fn needing_quorum(&self, caller: EtcdCaller, headers: &HeaderMap) -> EtcdCaller {
+    pub(crate) fn needing_quorum(&self, caller: EtcdCaller, headers: &HeaderMap) -> EtcdCaller {
         if is_inconsistent(headers) || !self.replica().is_cut_off() {
             return caller;
         }
         let is_go_client = headers.contains_key(GO_CLIENT) && !needs_leader(headers);
+        let wait = if is_go_client {
+            pause_of_attempt(headers)
+        } else {
+            CUT_OFF_TIMEOUT
+        };
         EtcdCaller {
-            deadline: Deadline::new(CUT_OFF_TIMEOUT, self.handles.limits.doubt()),
+            deadline: Deadline::new(wait, self.handles.limits.doubt()),
             timeout_error: if is_go_client {
                 Error::NoConnection
             } else {
@@ -383,6 +392,16 @@ impl EtcdService {
     }
 }
 
+/// How long a member that is cut off holds one attempt of etcd's Go client. The whole group may lack a quorum, so the
+/// attempts together must last for the client's timeout. Each names only the time that is left, so it takes a larger share.
+fn pause_of_attempt(headers: &HeaderMap) -> Duration {
+    let left = headers
+        .get("grpc-timeout")
+        .and_then(timeout)
+        .unwrap_or(Duration::MAX);
+    (left / (GO_CLIENT_ATTEMPTS / 4)).clamp(CUT_OFF_TIMEOUT, ATTEMPT_PAUSE_MAX)
+}
+
 pub(crate) fn is_inconsistent(headers: &HeaderMap) -> bool {
     headers
         .get(CONSISTENT)
@@ -435,6 +454,24 @@ mod tests {
     fn short_deadline_leaves_the_store_some_time() {
         let usable = |ms| usable(Duration::from_millis(ms)).as_millis();
         assert_eq!([20, 1000, 60_000].map(usable), [18, 980, 7000]);
+    }
+
+    #[test]
+    fn attempts_of_the_go_client_last_for_its_timeout() {
+        for seconds in [1, 5, 30] {
+            let mut left = Duration::from_secs(seconds);
+            for _ in 0..GO_CLIENT_ATTEMPTS {
+                let header = (
+                    "grpc-timeout".parse().unwrap(),
+                    format!("{}m", left.as_millis()).parse().unwrap(),
+                );
+                left = left.saturating_sub(pause_of_attempt(&HeaderMap::from_iter([header])));
+            }
+            assert!(
+                left <= Duration::from_secs(seconds) / 20,
+                "{left:?} of {seconds} s"
+            );
+        }
     }
 
     #[test]

@@ -280,9 +280,11 @@ impl NativeApi {
         grant: &Grant,
         until: &Shutdown,
     ) -> Result<NativeResponse, Refusal> {
+        let needs_quorum =
+            !terms.local && !matches!(operation, Operation::Publish { .. } | Operation::Send { .. });
         let deadline = match terms.blocking {
             true => Deadline::NONE,
-            false if !terms.local && self.handles.cluster.replica().is_cut_off() => {
+            false if needs_quorum && self.handles.cluster.replica().is_cut_off() => {
                 Deadline::new(CUT_OFF_TIMEOUT, self.handles.limits.doubt())
             }
             false => Deadline::new(self.timeout(terms.timeout), self.handles.limits.doubt()),
