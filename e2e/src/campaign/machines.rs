@@ -370,8 +370,7 @@ impl<'a> Rack<'a> {
     /// Waits until the members that no lasting fault keeps away are a group, and the verdict has no complaint.
     fn await_repaired(&mut self) -> anyhow::Result<()> {
         let (voters, sound) = (self.campaign.members, self.campaign.quorum(&self.active).sound());
-        // A leader that a busy machine has paused avoids leading for a minute, with an alarm.
-        eventually_slowly("the group is repaired", 2 * DEADLINE, || {
+        eventually_slowly("the group is repaired", DEADLINE, || {
             self.supervise()?;
             self.machines.leader_among(&sound, voters)?;
             let verdict = self.machines.verdict();
