@@ -224,6 +224,30 @@ fn store_that_has_filled_its_disk_recovers_by_a_deletion() -> anyhow::Result<()>
 }
 
 #[test]
+fn store_whose_followers_fill_their_disks_first_recovers_by_a_deletion() -> anyhow::Result<()> {
+    Setup::kv().on_idle_machines(|machines| {
+        let _disks = [Disk::small(&machines.data(2))?, Disk::small(&machines.data(3))?];
+        machines.start_all(1..=3)?;
+        machines.await_whole()?;
+        machines.make_leader(1)?;
+        let value = machines.scratch().join("value");
+        let url = |path: &str| format!("http://{}:2391/v1/kv{path}", e2e::machines::address(1));
+        let put = |key: &str| anyhow::Ok(curl(url(key)).args(["-T"]).args([&value]).response()?.0);
+        fs::write(&value, "v".repeat(500_000))?;
+        let mut statuses = (0..400).map(|number| put(&format!("/k{number}")));
+        let refusal = statuses.find(|status| !status.as_ref().is_ok_and(|status| *status < 300));
+        let refusal = refusal.context("all values were stored")??;
+        ensure!(refusal == 507, "{refusal}");
+        curl(url("?prefix=k")).args(["-X", "DELETE"]).text()?;
+        machines.await_whole()?;
+        eventually("the store takes values again", DEADLINE, || {
+            ensure!(put("/after")? < 300);
+            Ok(())
+        })
+    })
+}
+
+#[test]
 fn store_on_a_full_disk_is_down_only_once_it_refuses_writes() -> anyhow::Result<()> {
     let mut group = Group::prepare(Setup::kv().members(1).group_options())?;
     let disk = Disk::small(&group.member_dir("kv-0"))?;

@@ -7,6 +7,7 @@ use e2e::clock::DEADLINE;
 use e2e::machines::{Machines, address};
 use e2e::process::{self, Process};
 use e2e::{Setup, Site as _, curl, eventually};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 fn url(member: usize, path: &str) -> String {
@@ -195,6 +196,27 @@ fn starting_member_reports_its_progress_and_then_feeds_the_watchdog() -> anyhow:
             systemd.recv(&mut message)?;
         }
         Ok(())
+    })
+}
+
+#[test]
+fn preferred_member_that_lost_its_term_by_a_pause_comes_last_for_a_while() -> anyhow::Result<()> {
+    Setup::kv().on_idle_machines(|machines| {
+        machines.start_with(1, &["--priority", "200"])?;
+        machines.start_all(2..=3)?;
+        machines.await_whole()?;
+        machines.make_leader(1)?;
+        machines.agent(1)?.signal(Signal::STOP)?;
+        eventually("another member leads", DEADLINE, || machines.leader(&[2, 3], 3))?;
+        machines.agent(1)?.signal(Signal::CONT)?;
+        machines.await_whole()?;
+        // A transfer without a target goes to the best other voter.
+        eventually("leadership passes the preferred member by", DEADLINE, || {
+            machines.make_leader(2)?;
+            machines.cli("members transfer")?;
+            ensure!(machines.await_leader()? == 3);
+            Ok(())
+        })
     })
 }
 

@@ -94,6 +94,18 @@ pub struct HeartbeatReply {
     /// For how long its process has been paused since its start.
     #[prost(uint64, tag = "5")]
     pub paused_ms: u64,
+    /// Set while its log cannot grow.
+    #[prost(message, optional, tag = "6")]
+    pub room: ::core::option::Option<LogRoom>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogRoom {
+    /// How many more bytes of new data the log takes. The rest is kept for deletions and elections.
+    #[prost(uint64, tag = "1")]
+    pub data_bytes: u64,
+    /// Whether the snapshot that would free the log does not fit.
+    #[prost(bool, tag = "2")]
+    pub needs_smaller_state: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteRequest {

@@ -3,6 +3,7 @@
 pub(crate) mod bootstrap;
 pub(crate) mod changes;
 pub(crate) mod handover;
+mod hold_down;
 pub(crate) mod initialize;
 pub(crate) mod join;
 pub(crate) mod joint;

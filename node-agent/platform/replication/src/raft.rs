@@ -1,5 +1,6 @@
 //! Layer 6: connects openraft to our storage, our transport and a service's state, and decides on elections and leases.
 
+pub(crate) mod admission;
 pub(crate) mod capabilities;
 pub(crate) mod catch_up;
 pub(crate) mod clock;

@@ -41,6 +41,10 @@ impl Default for Rank {
 }
 
 impl Rank {
+    /// No member that can serve has a better rank, or a worse one. Priorities begin at 1.
+    pub(crate) const FIRST: Self = Self::Able(u8::MAX);
+    pub(crate) const LAST: Self = Self::Able(0);
+
     pub(crate) const fn is_able(self) -> bool {
         matches!(self, Self::Able(_))
     }
@@ -81,6 +85,8 @@ struct State {
     candidacy: Candidacy,
     /// Whether the member has recently failed as the leader, in a way that a follower cannot test.
     is_held_down: bool,
+    /// The best rank that the member's recent pauses allow.
+    ceiling: Rank,
     is_disk_full: bool,
     /// Whether the scrub has found damage that it could not repair.
     is_disk_damaged: bool,
@@ -91,6 +97,7 @@ impl Eligibility {
         let state = State {
             candidacy: Candidacy::Priority(DEFAULT_PRIORITY),
             is_held_down: false,
+            ceiling: Rank::FIRST,
             is_disk_full: false,
             is_disk_damaged: false,
         };
@@ -111,7 +118,7 @@ impl Eligibility {
         };
         match state.candidacy {
             Candidacy::Witness => Rank::Witness,
-            Candidacy::Priority(priority) if !has_fault() => Rank::Able(priority),
+            Candidacy::Priority(priority) if !has_fault() => Rank::Able(priority).min(state.ceiling),
             Candidacy::Priority(_) | Candidacy::Leaving => Rank::Unable,
         }
     }
@@ -130,6 +137,10 @@ impl Eligibility {
 
     pub(crate) fn hold_down(&self, is_held_down: bool) {
         self.state.lock().is_held_down = is_held_down;
+    }
+
+    pub(crate) fn set_ceiling(&self, ceiling: Rank) {
+        self.state.lock().ceiling = ceiling;
     }
 
     pub(crate) fn set_disk_full(&self, is_disk_full: bool) {

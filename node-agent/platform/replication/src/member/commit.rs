@@ -14,7 +14,7 @@ pub(crate) async fn commit<T: 'static>(
     running: &Running,
     proposal: Proposal,
 ) -> Result<T, ProposeError> {
-    let reserved = running.space.reserve_command(proposal.payload().len());
+    let reserved = running.reserve_command(proposal.payload().len());
     commit_reserved(member, running, proposal, reserved).await
 }
 

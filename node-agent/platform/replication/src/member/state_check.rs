@@ -124,7 +124,7 @@ async fn collect(
     let (asked, own) = (join_all(asked).await, hash_state(member, at_next_blank));
     if at_next_blank {
         // On a full disk, the log's reserve is needed for elections.
-        let _reserved = running.space.reserve_command(0)?;
+        let _reserved = running.reserve_command(0)?;
         timeout(member.stretch(CALL_TIMEOUT), running.raft.write_blank())
             .await
             .ok()?

@@ -12,6 +12,7 @@ use tracing::{info, warn};
 use crate::contract::eligibility::Rank;
 use crate::contract::group::NodeId;
 use crate::member::Member;
+use crate::membership::hold_down::{HOLD_DOWN_MAX, HoldDown, Pausing};
 use crate::membership::transfer::{candidates, transfer};
 use crate::raft::running::Running;
 use crate::storage::progress::Stall;
@@ -29,29 +30,40 @@ const PREEMPT_DELAY: Duration = Duration::from_secs(10);
 const DOWN_GRACE: Duration = Duration::from_secs(1);
 /// How long a leader may neither commit nor send while entries wait. Followers whose disks are the cause report that sooner.
 const STUCK_MAX: Duration = Duration::from_secs(6);
-/// How long a member counts as unable to lead after it has failed as the leader. Each further failure doubles the time.
-const HOLD_DOWN_MIN: Duration = Duration::from_secs(30);
-/// The longest hold-down. A member that has not failed for this long starts with [`HOLD_DOWN_MIN`] again.
-const HOLD_DOWN_MAX: Duration = Duration::from_secs(600);
 /// The part of the member's health that reports a hold-down.
 const HEALTH_PART: &str = "leadership";
+/// The part that reports the pauses for which it has given up leadership.
+const PAUSES_PART: &str = "pauses";
 
 /// Transfers leadership whenever this member leads and a better voter exists. Returns when Raft shuts down.
 pub(crate) async fn follow(member: Arc<Member>, running: Running) {
     let (mut role, mut network) = (running.raft.server_metrics(), OwnNetwork::default());
     let (mut timer, mut hold_down) = (HandoverTimer::default(), HoldDown::default());
+    let (mut pausing, pauses) = (Pausing::default(), &running.delays.pauses);
     loop {
-        if hold_down
-            .until
-            .take_if(|until| *until <= Instant::now())
-            .is_some()
-        {
+        let (now, leads) = (
+            Instant::now(),
+            role.borrow_and_update().state == ServerState::Leader,
+        );
+        if hold_down.ends(now) {
             member.eligibility.hold_down(false);
             member.health.well(HEALTH_PART);
         }
-        if role.borrow_and_update().state != ServerState::Leader {
+        let ceiling = pausing.ceiling(leads, pauses.last_end(), pauses.recurring(now).is_some(), now);
+        member.eligibility.set_ceiling(ceiling);
+        match ceiling {
+            Rank::Unable => member.health.trouble(
+                PAUSES_PART,
+                "this member keeps pausing, and has given up leadership: check its CPU and its memory",
+            ),
+            _ => member.health.well(PAUSES_PART),
+        }
+        if !leads {
             (timer, network) = Default::default();
-            let next = hold_down.until.unwrap_or_else(|| Instant::now() + HOLD_DOWN_MAX);
+            let next = match ceiling {
+                Rank::FIRST => hold_down.until().unwrap_or(now + HOLD_DOWN_MAX),
+                _ => now + SERVING_CHECK_INTERVAL,
+            };
             if let Ok(Err(_)) = timeout_at(next, role.changed()).await {
                 return;
             }
@@ -68,9 +80,11 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
         } else {
             CHECK_INTERVAL
         };
-        if let Some(why) = network.fault(&running, &ranked, interval) {
+        let is_replaceable = is_replaceable(&running, &ranked);
+        if let Some(why) = network.fault(&running, &ranked, is_replaceable, interval) {
             (own, down) = (own.min(Rank::Unable), Some(why.to_owned()));
         }
+        pausing.sample(is_replaceable && running.delays.holds_group_back(now), now);
         let best = ranked.first().and_then(|(id, rank)| Some((*id, (*rank)?)));
         if let Some(to) = timer.due(own, down.is_some(), best, Instant::now()) {
             if let Some(why) = down {
@@ -89,7 +103,22 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
     }
 }
 
-/// Watches for the faults of a leader's network or machine that let enough of its heartbeats through.
+/// Whether the other voters are a sound quorum.
+fn is_replaceable(running: &Running, ranked: &[(NodeId, Option<Rank>)]) -> bool {
+    let members = running
+        .raft
+        .server_metrics()
+        .borrow_watched()
+        .membership_config
+        .clone();
+    is_quorum(&members, |voter| {
+        ranked
+            .iter()
+            .any(|(id, rank)| id == voter && rank.is_some_and(|rank| rank != Rank::Unable))
+    })
+}
+
+/// Watches for the faults of a leader's network that let enough of its heartbeats through.
 #[derive(Debug, Default)]
 struct OwnNetwork {
     commits: Stall,
@@ -98,11 +127,12 @@ struct OwnNetwork {
 }
 
 impl OwnNetwork {
-    /// Takes a sample, `interval` after the last. Returns a lasting fault, if the other voters are a sound quorum.
+    /// Takes a sample, `interval` after the last. Returns a lasting fault, if this leader `is_replaceable`.
     fn fault(
         &self,
         running: &Running,
         ranked: &[(NodeId, Option<Rank>)],
+        is_replaceable: bool,
         interval: Duration,
     ) -> Option<&'static str> {
         let (members, committed, last) = {
@@ -114,11 +144,6 @@ impl OwnNetwork {
                 metrics.last_log_index,
             )
         };
-        let is_replaceable = is_quorum(&members, |voter| {
-            ranked
-                .iter()
-                .any(|(id, rank)| id == voter && rank.is_some_and(|rank| rank != Rank::Unable))
-        });
         let drained = ranked.iter().map(|(id, _)| running.peers.log_drains(*id).count());
         let drained = drained.sum::<u64>();
         let progress = committed.unwrap_or(0) + drained;
@@ -144,9 +169,6 @@ impl OwnNetwork {
                 "full-sized packets did not reach it: check its network and its MTU",
             ),
         ];
-        if is_replaceable && running.delays.holds_group_back(Instant::now()) {
-            return Some("it kept pausing, and the other members did not: check its CPU and its memory");
-        }
         let limit = running.delays.stretch(STUCK_MAX);
         faults
             .into_iter()
@@ -190,25 +212,6 @@ impl HandoverTimer {
     }
 }
 
-/// Keeps a member from leading again right after it has failed as the leader. Faults such as an occupied client port
-/// disappear when it follows, so it would otherwise get leadership back at once.
-#[derive(Debug, Default)]
-struct HoldDown {
-    until: Option<Instant>,
-    /// The length and the end of the latest hold-down.
-    last: Option<(Duration, Instant)>,
-}
-
-impl HoldDown {
-    /// Starts a hold-down, and returns its length.
-    fn begin(&mut self, now: Instant) -> Duration {
-        let recent = self.last.filter(|(_, end)| now < *end + HOLD_DOWN_MAX);
-        let length = recent.map_or(HOLD_DOWN_MIN, |(length, _)| (length * 2).min(HOLD_DOWN_MAX));
-        (self.until, self.last) = (Some(now + length), Some((length, now + length)));
-        length
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -244,17 +247,5 @@ mod tests {
         }
         let flapping = |ms| (ms % 9000 != 0).then_some(Able(200));
         assert_eq!(hands_over(Able(100), false, flapping), None);
-    }
-
-    #[test]
-    fn hold_down_doubles_up_to_its_limit_and_is_forgotten() {
-        let (mut now, mut hold_down) = (Instant::now(), HoldDown::default());
-        let lengths = [0, 0, 0, 0, 0, 0, 0, 600].map(|pause| {
-            now += Duration::from_secs(pause);
-            let length = hold_down.begin(now);
-            now += length;
-            length.as_secs()
-        });
-        assert_eq!(lengths, [30, 60, 120, 240, 480, 600, 600, 30]);
     }
 }

@@ -102,11 +102,10 @@ pub(crate) fn candidates(metrics: &Metrics, running: &Running) -> Vec<(NodeId, O
             .capabilities
             .rank_of(*id, running.delays.pace(*id).promise);
         // No priority makes up for a member that keeps pausing.
-        let best = Rank::Able(if running.delays.lags_in_bursts(*id) {
-            0
-        } else {
-            u8::MAX
-        });
+        let best = match running.delays.lags_in_bursts(*id) {
+            true => Rank::LAST,
+            false => Rank::FIRST,
+        };
         (rank.filter(|_| is_close).map(|rank| rank.min(best)), matched, *id)
     });
     let ranked: BTreeSet<_> = ranked.collect();

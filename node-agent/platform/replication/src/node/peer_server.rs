@@ -170,6 +170,7 @@ impl PeerServer {
             promise_ms: millis(promise),
             flush_ms: millis(running.delays.flush()),
             paused_ms: millis(running.delays.pauses.total(Instant::now())),
+            room: running.log_room(),
         })
     }
 

@@ -117,7 +117,7 @@ impl<S: State> Replica<S> {
         let bytes = proposal.payload().len();
         let reserved = match only_frees {
             true => running.space.reserve_deletion(bytes),
-            false => running.space.reserve_command(bytes),
+            false => running.reserve_command(bytes),
         };
         commit_reserved(&self.member, running, proposal, reserved).await
     }
@@ -253,12 +253,12 @@ impl<S: State> Replica<S> {
         running.since_leader_contact().min(as_leader)
     }
 
-    /// Whether this member's disk is full, and stays so until the state becomes smaller.
+    /// Whether this member's disk is full, or on a leader a quorum's, and stays so until the state becomes smaller.
     #[must_use]
     pub fn needs_smaller_state(&self) -> bool {
         self.member
             .running()
-            .is_some_and(|running| running.space.is_stuck())
+            .is_some_and(|running| running.needs_smaller_state())
     }
 
     /// Whether this member has had no leader with a quorum for longer than an election takes. Other members may have one.

@@ -81,7 +81,7 @@ impl Node {
     pub fn takes_commands(&self) -> bool {
         self.member
             .running()
-            .is_some_and(|running| running.space.takes_commands())
+            .is_some_and(|running| running.takes_commands())
     }
 
     /// Whether this member could serve clients as the leader.

@@ -21,6 +21,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::contract::group::{NodeId, Slowness};
+use crate::raft::admission::ReportedRoom;
 use crate::raft::pauses::Pauses;
 use crate::raft::timers::{LEASE_MARGIN, PROMISE_MAX, Timers};
 use crate::storage::progress::{LastingDelay, Progress};
@@ -68,6 +69,7 @@ pub(crate) struct Acknowledged {
     pub(crate) paused: [Duration; 2],
     /// The follower's.
     pub(crate) follower_paused: Duration,
+    pub(crate) room: Option<ReportedRoom>,
 }
 
 #[derive(Debug)]
@@ -389,6 +391,18 @@ impl Delays {
         state
             .responding()
             .any(|(id, link)| id == follower && link.round_trip.get() < limit)
+    }
+
+    /// On a leader: the room of each follower that responds. Empty while all their logs can grow.
+    pub(crate) fn rooms(&self) -> Vec<(NodeId, Option<ReportedRoom>)> {
+        let state = self.state.lock();
+        if state.links.values().all(|link| link.last.room.is_none()) {
+            return Vec::new();
+        }
+        state
+            .responding()
+            .map(|(id, link)| (id, link.last.room))
+            .collect()
     }
 
     /// The disks, links and pauses that take more than half of the profile's promise. A follower knows only its own disk.

@@ -22,6 +22,7 @@ use wal::Wal;
 
 use crate::contract::group::NodeId;
 use crate::contract::observer::{Observation, ObserverSlot};
+use crate::raft::admission::ReportedRoom;
 use crate::raft::capabilities::Capabilities;
 use crate::raft::delays::{Acknowledged, Delays};
 use crate::raft::pacing::paced;
@@ -315,6 +316,10 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                 flush,
                 paused: [paused, self.network.delays.pauses.total(received)],
                 follower_paused: Duration::from_millis(response.paused_ms),
+                room: response.room.map(|room| ReportedRoom {
+                    room,
+                    stored: last.map_or(0, |id| id.index),
+                }),
             };
             self.network.delays.record(term, self.target, acknowledged);
         }

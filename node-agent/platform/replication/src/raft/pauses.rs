@@ -59,6 +59,11 @@ impl Pauses {
         lengths.into_iter().min()?
     }
 
+    /// When the last pause ended.
+    pub(crate) fn last_end(&self) -> Option<Instant> {
+        self.state.lock().last[0].map(|(end, _)| end)
+    }
+
     /// Keeps an idle member from counting as paused. Never returns.
     pub(crate) async fn watch(&self) {
         loop {

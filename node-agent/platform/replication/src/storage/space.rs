@@ -1,7 +1,8 @@
 //! Admission control for a nearly full disk.
 //!
 //! Raft shuts down when its log rejects an entry, and a restarted member would receive the same entry again. So entries
-//! are admitted here, by their size, before Raft sees them.
+//! are admitted here, by their size, before Raft sees them. A follower cannot tell new data from a deletion, so its leader
+//! [spares its reserve](crate::raft::admission).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -94,6 +95,11 @@ impl DiskSpace {
         self.has_refused
             .fetch_or(reservation.is_none(), Ordering::Relaxed);
         reservation
+    }
+
+    /// The bytes that are admitted, but perhaps not in the log yet.
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        self.reserved.load(Ordering::Relaxed)
     }
 
     /// Like [`Self::reserve_command`], for a command that stores no new data. It may use what is left of a full log.

@@ -335,17 +335,23 @@ impl Wal {
     /// How much disk space the log has left, which decides whether it should accept clients' commands.
     #[must_use]
     pub fn space(&self) -> Space {
+        match self.bytes_until_full() {
+            None => Space::Ok,
+            Some(0) => Space::Full,
+            Some(_) => Space::Low,
+        }
+    }
+
+    /// How many more bytes make the log [`Space::Full`]; `None` while it can grow.
+    #[must_use]
+    pub fn bytes_until_full(&self) -> Option<u64> {
         let under_way = self.handle.shared.options.segment_bytes_checked() / UNDER_WAY_SHARE;
         let state = self.handle.shared.lock();
         if state.stalled {
-            Space::Full
-        } else if state.full.is_none() {
-            Space::Ok
-        } else if state.queued_bytes + under_way <= state.room {
-            Space::Low
-        } else {
-            Space::Full
+            return Some(0);
         }
+        let left = (state.room + 1).saturating_sub(state.queued_bytes + under_way);
+        state.full.is_some().then_some(left)
     }
 
     /// How many more bytes the log can store even if the disk is full.

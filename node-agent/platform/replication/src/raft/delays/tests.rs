@@ -49,6 +49,7 @@ impl Model {
                 flush: Duration::ZERO,
                 paused: [paused; 2],
                 follower_paused: self.followers_paused,
+                room: None,
             };
             self.delays.record(1, follower, response);
             assert!(self.delays.bound_until(1, follower) < Some(sent + response.promise));
