@@ -26,8 +26,9 @@ const GROUPS: [(ServiceKind, bool); 4] = [
 ];
 const SLOW_FLUSH: Duration = Duration::from_millis(150);
 const WITNESS: usize = 3;
-/// Linux writes back what the start has left in its cache within this time.
-const SETTLING: Duration = Duration::from_secs(60);
+/// What follows from the start and the one write ends within this time: the first probes beside a slow disk, the scrub's record,
+/// and the files' access times.
+const SETTLING: Duration = Duration::from_mins(6);
 
 /// Counts the flushes and bytes of idle members, witnesses and edge caches.
 #[derive(Debug, clap::Args)]

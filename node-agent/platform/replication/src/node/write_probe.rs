@@ -20,9 +20,11 @@ use crate::storage::progress::{SLOW_AFTER, Stall};
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a write may wait before it has stalled. A busy disk can take a second or two for one flush.
 const STALLED_AFTER: Duration = Duration::from_secs(4);
-/// The pause between two probes grows by this factor while a sign of trouble lasts, up to [`PAUSE_MAX`].
+/// The pause between two probes grows by this factor while a sign of trouble lasts, until it reaches [`PASSING_MAX`].
 const PAUSE_GROWTH: u32 = 4;
-const PAUSE_MAX: Duration = Duration::from_mins(15);
+const PASSING_MAX: Duration = Duration::from_mins(2);
+/// The pause from then on. With the records that follow it, a probe costs about ten flushes on ext4.
+const PAUSE_MAX: Duration = Duration::from_hours(1);
 
 const HEALTH_PART: &str = "stalled disk";
 
@@ -46,12 +48,15 @@ impl Schedule {
         } else {
             self.calm + SAMPLE_INTERVAL
         };
-        if self.calm >= self.pause {
+        if self.calm >= self.pause.min(PASSING_MAX) {
             *self = Self::FIRST;
         }
         let is_due = lasted >= self.pause;
         if is_due {
-            self.pause = (self.pause * PAUSE_GROWTH).min(PAUSE_MAX);
+            self.pause = match self.pause < PASSING_MAX {
+                true => self.pause * PAUSE_GROWTH,
+                false => PAUSE_MAX,
+            };
         }
         is_due
     }
@@ -167,10 +172,7 @@ mod tests {
     #[test]
     fn lasting_trouble_is_probed_ever_more_rarely_and_new_trouble_at_once() {
         let (mut schedule, hour) = (Schedule::FIRST, Duration::from_hours(1));
-        assert_eq!(
-            probes(&mut schedule, true, hour),
-            [2, 10, 43, 171, 684, 1584, 2485, 3385]
-        );
+        assert_eq!(probes(&mut schedule, true, 2 * hour), [2, 10, 43, 171, 3772]);
         assert_eq!(probes(&mut schedule, false, hour).len(), 0);
         assert_eq!(probes(&mut schedule, true, Duration::from_secs(5)), [2]);
     }
