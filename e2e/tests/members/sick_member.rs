@@ -1,5 +1,7 @@
 //! One sick machine slows no other, and an idle group writes nothing.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 
 use anyhow::{Context as _, ensure};
@@ -163,6 +165,26 @@ fn idle_group_commits_only_the_probes_that_are_asked_for() -> anyhow::Result<()>
         machines
             .cli_says("status --probe", 3, "has not stored a write")
             .map(drop)
+    })
+}
+
+#[test]
+fn health_probes_of_a_hub_cause_no_commit() -> anyhow::Result<()> {
+    Setup::adc().members(1).on_machines(|machines| {
+        let probe = || {
+            let mut stream = TcpStream::connect(machines.member_address(1)?)?;
+            stream.write_all(b"HSUP ADBASE ADTIGR ADPROB\n")?;
+            let greeting = BufReader::new(stream).lines().next().context("no greeting")??;
+            ensure!(greeting.starts_with("ISUP "), "{greeting}");
+            Ok(())
+        };
+        eventually("the hub greets", DEADLINE, probe)?;
+        machines.write("name", "value")?;
+        let before = machines.metric(1, "quorate_commit_index")?;
+        // As many as use up a block of session IDs.
+        (0..1024).try_for_each(|_| eventually("the hub greets", DEADLINE, probe))?;
+        ensure!(machines.metric(1, "quorate_commit_index")? == before);
+        Ok(())
     })
 }
 

@@ -82,7 +82,8 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
 const ADC: Protocol = Protocol {
     name: "ADC",
     transport: operator_api::config::Protocol::Tcp,
-    request: &["HSUP ADBASE ADTIGR\n"],
+    // The hub spends no session ID on a client that offers `PROB`.
+    request: &["HSUP ADBASE ADTIGR ADPROB\n"],
     response: "ISUP ",
 };
 

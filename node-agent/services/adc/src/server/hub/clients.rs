@@ -73,8 +73,12 @@ impl Hub {
         let guess = self
             .replica
             .local(|state| self.logins.orphans.guess(state, address, offer));
-        let is_pinger = offer.split(' ').any(|feature| feature == "PING");
-        match guess.or_else(|| self.take_sid()) {
+        let offers = |wanted| offer.split(' ').any(|feature| feature == wanted);
+        let is_pinger = offers("PING");
+        // A health probe never logs in, so its SID stays in the pool. Otherwise an idle hub would keep borrowing, which is a commit.
+        let lent = self.sids.blocks.front().filter(|_| offers("PROB"));
+        let lent = lent.map(|block| Sid::from_number(block.first));
+        match lent.or(guess).or_else(|| self.take_sid()) {
             Some(sid) => {
                 let census = is_pinger.then(|| self.census());
                 self.order(link, ToWorker::Sid { link, sid, census });
