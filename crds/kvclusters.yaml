@@ -228,7 +228,7 @@ spec:
                           minimum: 0
                           pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                           x-kubernetes-int-or-string: true
-                        description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.'
+                        description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit, except on the memory of a store.'
                         maxProperties: 16
                         type: object
                         x-kubernetes-validations:
@@ -315,8 +315,20 @@ spec:
                       properties:
                         affinity:
                           description: 'Node and pod affinity of the pods: a Kubernetes `Affinity`, as in `pod.spec.affinity`.'
+                          properties:
+                            nodeAffinity:
+                              description: The nodes that the pods may run on.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                            podAffinity:
+                              description: The pods that these run beside.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                            podAntiAffinity:
+                              description: The pods that these avoid.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
                           type: object
-                          x-kubernetes-preserve-unknown-fields: true
                         nodeSelector:
                           additionalProperties:
                             maxLength: 63
@@ -457,7 +469,7 @@ spec:
                             rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                         size:
                           default: 2Gi
-                          description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it, and never shrink. Default: 2Gi.'
+                          description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it. A smaller size replaces the members one by one; the volumes of edge caches never shrink. Default: 2Gi.'
                           maxLength: 15
                           minimum: 0
                           pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
@@ -466,7 +478,7 @@ spec:
                           - message: '`storage.size` must be at least 256Mi'
                             rule: quantity(string(self)).compareTo(quantity('256Mi')) >= 0
                         storageClassName:
-                          description: 'The storage class of the volumes. Immutable. Default: the cluster''s default class.'
+                          description: 'The storage class of the volumes. A change replaces the members one by one; that of edge caches is immutable. Default: the cluster''s default class.'
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -487,12 +499,12 @@ spec:
                       x-kubernetes-validations:
                       - message: '`storage.type` may not be changed'
                         rule: self.type == oldSelf.type
-                      - message: '`storage.storageClassName` may not be changed'
-                        rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                       - message: '`storage.storageClassName` may not be set with type ''Ephemeral'''
                         rule: self.type != 'Ephemeral' || !has(self.storageClassName)
                       - message: '`storage.whenDeleted` must be ''Delete'' with type ''Ephemeral'''
                         rule: self.type != 'Ephemeral' || !has(self.whenDeleted) || self.whenDeleted == 'Delete'
+                      - message: '`storage.storageClassName` of edge caches may not be changed'
+                        rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                   required:
                   - name
                   type: object
@@ -983,6 +995,13 @@ spec:
                 maxLength: 63
                 minLength: 1
                 type: string
+              replaceLostAfterSeconds:
+                default: 1800
+                description: 'Seconds after which the operator replaces a member whose node or volume is gone, 0 to 604800. 0 leaves that to you. Default: 1800.'
+                format: int32
+                maximum: 604800
+                minimum: 0
+                type: integer
               replicas:
                 default: 3
                 description: 'Number of members: 1, 3, 5 or 7. A group of three tolerates the loss of one member, a group of five the loss of two. Default: 3.'
@@ -995,7 +1014,7 @@ spec:
                   rule: self % 2 == 1
               resources:
                 default: {}
-                description: Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. A CPU limit throttles heartbeats and so causes elections; there is none by default.
+                description: Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. A store instead requests three times its quota plus 48Mi, and is limited to twice that. A CPU limit throttles heartbeats and so causes elections; there is none by default.
                 properties:
                   limits:
                     additionalProperties:
@@ -1003,7 +1022,7 @@ spec:
                       minimum: 0
                       pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                       x-kubernetes-int-or-string: true
-                    description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.'
+                    description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit, except on the memory of a store.'
                     maxProperties: 16
                     type: object
                     x-kubernetes-validations:
@@ -1134,8 +1153,20 @@ spec:
                 properties:
                   affinity:
                     description: 'Node and pod affinity of the pods: a Kubernetes `Affinity`, as in `pod.spec.affinity`.'
+                    properties:
+                      nodeAffinity:
+                        description: The nodes that the pods may run on.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      podAffinity:
+                        description: The pods that these run beside.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      podAntiAffinity:
+                        description: The pods that these avoid.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   nodeSelector:
                     additionalProperties:
                       maxLength: 63
@@ -1415,7 +1446,7 @@ spec:
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                   size:
                     default: 2Gi
-                    description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it, and never shrink. Default: 2Gi.'
+                    description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it. A smaller size replaces the members one by one; the volumes of edge caches never shrink. Default: 2Gi.'
                     maxLength: 15
                     minimum: 0
                     pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
@@ -1424,7 +1455,7 @@ spec:
                     - message: '`storage.size` must be at least 256Mi'
                       rule: quantity(string(self)).compareTo(quantity('256Mi')) >= 0
                   storageClassName:
-                    description: 'The storage class of the volumes. Immutable. Default: the cluster''s default class.'
+                    description: 'The storage class of the volumes. A change replaces the members one by one; that of edge caches is immutable. Default: the cluster''s default class.'
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -1445,8 +1476,6 @@ spec:
                 x-kubernetes-validations:
                 - message: '`storage.type` may not be changed'
                   rule: self.type == oldSelf.type
-                - message: '`storage.storageClassName` may not be changed'
-                  rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                 - message: '`storage.storageClassName` may not be set with type ''Ephemeral'''
                   rule: self.type != 'Ephemeral' || !has(self.storageClassName)
                 - message: '`storage.whenDeleted` must be ''Delete'' with type ''Ephemeral'''
@@ -1580,6 +1609,9 @@ spec:
             - message: '`limits.storageBytesMax` must not exceed `storage.size`: the disk would be full before the quota'
               optionalOldSelf: true
               rule: quantity(string(self.limits.storageBytesMax)).compareTo(quantity(string(self.storage.size))) <= 0 || oldSelf.hasValue() && oldSelf.value().limits.storageBytesMax == self.limits.storageBytesMax
+            - message: '`limits.storageBytesMax` must not exceed the `memory` limit: a member needs three times its quota'
+              optionalOldSelf: true
+              rule: '!has(self.resources.limits) || !(''memory'' in self.resources.limits) || quantity(string(self.limits.storageBytesMax)).compareTo(quantity(''256Mi'')) <= 0 || quantity(string(self.limits.storageBytesMax)).compareTo(quantity(string(self.resources.limits[''memory'']))) <= 0 || oldSelf.hasValue() && oldSelf.value().limits.storageBytesMax == self.limits.storageBytesMax'
           status:
             default:
               observedGeneration: -1
@@ -1897,6 +1929,10 @@ spec:
               version:
                 description: The version that all members run; while they differ, the oldest.
                 maxLength: 128
+                type: string
+              volumeClaimPrefix:
+                description: 'After a `QuorateRestore`: what the names of the members'' volume claims begin with, instead of `data`.'
+                maxLength: 63
                 type: string
             type: object
         required:

@@ -222,7 +222,7 @@ spec:
                           minimum: 0
                           pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                           x-kubernetes-int-or-string: true
-                        description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.'
+                        description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit, except on the memory of a store.'
                         maxProperties: 16
                         type: object
                         x-kubernetes-validations:
@@ -309,8 +309,20 @@ spec:
                       properties:
                         affinity:
                           description: 'Node and pod affinity of the pods: a Kubernetes `Affinity`, as in `pod.spec.affinity`.'
+                          properties:
+                            nodeAffinity:
+                              description: The nodes that the pods may run on.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                            podAffinity:
+                              description: The pods that these run beside.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                            podAntiAffinity:
+                              description: The pods that these avoid.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
                           type: object
-                          x-kubernetes-preserve-unknown-fields: true
                         nodeSelector:
                           additionalProperties:
                             maxLength: 63
@@ -451,7 +463,7 @@ spec:
                             rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                         size:
                           default: 2Gi
-                          description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it, and never shrink. Default: 2Gi.'
+                          description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it. A smaller size replaces the members one by one; the volumes of edge caches never shrink. Default: 2Gi.'
                           maxLength: 15
                           minimum: 0
                           pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
@@ -460,7 +472,7 @@ spec:
                           - message: '`storage.size` must be at least 256Mi'
                             rule: quantity(string(self)).compareTo(quantity('256Mi')) >= 0
                         storageClassName:
-                          description: 'The storage class of the volumes. Immutable. Default: the cluster''s default class.'
+                          description: 'The storage class of the volumes. A change replaces the members one by one; that of edge caches is immutable. Default: the cluster''s default class.'
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -481,12 +493,12 @@ spec:
                       x-kubernetes-validations:
                       - message: '`storage.type` may not be changed'
                         rule: self.type == oldSelf.type
-                      - message: '`storage.storageClassName` may not be changed'
-                        rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                       - message: '`storage.storageClassName` may not be set with type ''Ephemeral'''
                         rule: self.type != 'Ephemeral' || !has(self.storageClassName)
                       - message: '`storage.whenDeleted` must be ''Delete'' with type ''Ephemeral'''
                         rule: self.type != 'Ephemeral' || !has(self.whenDeleted) || self.whenDeleted == 'Delete'
+                      - message: '`storage.storageClassName` of edge caches may not be changed'
+                        rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                   required:
                   - name
                   type: object
@@ -1070,6 +1082,13 @@ spec:
                     description: 'Whether to answer devices that have no boot profile of their own. They boot the default profile, which may reinstall every machine that tries network boot first. Default: false.'
                     type: boolean
                 type: object
+              replaceLostAfterSeconds:
+                default: 1800
+                description: 'Seconds after which the operator replaces a member whose node or volume is gone, 0 to 604800. 0 leaves that to you. Default: 1800.'
+                format: int32
+                maximum: 604800
+                minimum: 0
+                type: integer
               replicas:
                 default: 3
                 description: 'Number of members: 1, 3, 5 or 7. A group of three tolerates the loss of one member, a group of five the loss of two. Default: 3.'
@@ -1082,7 +1101,7 @@ spec:
                   rule: self % 2 == 1
               resources:
                 default: {}
-                description: Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. A CPU limit throttles heartbeats and so causes elections; there is none by default.
+                description: Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. A store instead requests three times its quota plus 48Mi, and is limited to twice that. A CPU limit throttles heartbeats and so causes elections; there is none by default.
                 properties:
                   limits:
                     additionalProperties:
@@ -1090,7 +1109,7 @@ spec:
                       minimum: 0
                       pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                       x-kubernetes-int-or-string: true
-                    description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.'
+                    description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit, except on the memory of a store.'
                     maxProperties: 16
                     type: object
                     x-kubernetes-validations:
@@ -1221,8 +1240,20 @@ spec:
                 properties:
                   affinity:
                     description: 'Node and pod affinity of the pods: a Kubernetes `Affinity`, as in `pod.spec.affinity`.'
+                    properties:
+                      nodeAffinity:
+                        description: The nodes that the pods may run on.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      podAffinity:
+                        description: The pods that these run beside.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      podAntiAffinity:
+                        description: The pods that these avoid.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   nodeSelector:
                     additionalProperties:
                       maxLength: 63
@@ -1634,7 +1665,7 @@ spec:
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                   size:
                     default: 2Gi
-                    description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it, and never shrink. Default: 2Gi.'
+                    description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it. A smaller size replaces the members one by one; the volumes of edge caches never shrink. Default: 2Gi.'
                     maxLength: 15
                     minimum: 0
                     pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
@@ -1643,7 +1674,7 @@ spec:
                     - message: '`storage.size` must be at least 256Mi'
                       rule: quantity(string(self)).compareTo(quantity('256Mi')) >= 0
                   storageClassName:
-                    description: 'The storage class of the volumes. Immutable. Default: the cluster''s default class.'
+                    description: 'The storage class of the volumes. A change replaces the members one by one; that of edge caches is immutable. Default: the cluster''s default class.'
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -1664,8 +1695,6 @@ spec:
                 x-kubernetes-validations:
                 - message: '`storage.type` may not be changed'
                   rule: self.type == oldSelf.type
-                - message: '`storage.storageClassName` may not be changed'
-                  rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                 - message: '`storage.storageClassName` may not be set with type ''Ephemeral'''
                   rule: self.type != 'Ephemeral' || !has(self.storageClassName)
                 - message: '`storage.whenDeleted` must be ''Delete'' with type ''Ephemeral'''
@@ -2115,6 +2144,10 @@ spec:
               version:
                 description: The version that all members run; while they differ, the oldest.
                 maxLength: 128
+                type: string
+              volumeClaimPrefix:
+                description: 'After a `QuorateRestore`: what the names of the members'' volume claims begin with, instead of `data`.'
+                maxLength: 63
                 type: string
             type: object
         required:

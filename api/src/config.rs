@@ -20,6 +20,7 @@ pub use crate::services::adc::{
 };
 pub use crate::services::kv::{
     KV_STORAGE_BYTES_MAX, KV_USER_PREFIX, KvConflictPolicy, KvConflicts, KvOptions, KvSettings, StoreAccess,
+    kv_memory_for, kv_quota_within,
 };
 use crate::services::options::settings;
 pub use crate::services::tftp::caches::{CacheConfig, CacheLimits};
@@ -40,6 +41,12 @@ pub use declaration::Declaration;
 pub use document::{CERTIFICATE, Document};
 pub use kubernetes::{KubernetesConfig, POD_USER, VARIABLES};
 pub use lapses::Lapse;
+
+/// With this variable, a long command logs its progress. The operator sets it for a restore.
+pub const PROGRESS_VARIABLE: &str = "QUORATE_LOG_PROGRESS";
+
+/// What such a line begins with.
+pub const PROGRESS_PREFIX: &str = "progress: ";
 
 settings! {
     /// The configuration of one member. Its strings may refer to [`VARIABLES`], as in `$(POD_NAME)`.

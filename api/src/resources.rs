@@ -18,6 +18,7 @@ mod pods;
 mod quantity;
 mod record;
 mod restore;
+mod restore_in_place;
 mod scheduling;
 mod service;
 mod status;
@@ -44,7 +45,7 @@ pub use backup::{
 pub use boot::{
     BootDevice, BootDeviceSpec, BootDeviceStatus, BootDownload, BootFile, BootProfile, BootProfileSpec,
 };
-pub(crate) use caches::{budget_fits, cache_names, caches_have_certificates, one};
+pub(crate) use caches::{budget_fits, cache_class_stays, cache_names, caches_have_certificates, one};
 pub use group::{CommonSpec, ImagePullPolicy, LocalName, Resources, SecretKeyRef};
 pub use kind::Kind;
 pub(crate) use kind::resource;
@@ -58,6 +59,7 @@ pub use quantity::Quantity;
 pub use record::RecordStatus;
 pub(crate) use restore::restore_from_stays;
 pub use restore::{BackupSecret, BackupVolume, FromArchive, RestoreSpec, RestoreType};
+pub use restore_in_place::{QuorateRestore, QuorateRestoreSpec, RestorePhase, RestoreStatus};
 pub use scheduling::{
     SchedulingSpec, Spread, SpreadConstraint, Toleration, TolerationEffect, TolerationOperator,
     WhenUnsatisfiable,

@@ -33,6 +33,11 @@ annotations:
       name: quoratebackups.quorate.dev
       displayName: Backup
       description: One backup of a group
+    - kind: QuorateRestore
+      version: v1alpha1
+      name: quoraterestores.quorate.dev
+      displayName: Restore
+      description: One restore of a running group
     - kind: BootProfile
       version: v1alpha1
       name: bootprofiles.quorate.dev

@@ -73,7 +73,7 @@ rbac:
   watchSecrets: false
 
 crds:
-  # Install the CRDs. They are cluster-scoped, so enable this in one release only. Uninstalling keeps the CRDs and the
+  # Install and upgrade the CRDs, with a Job that runs before the release. A rollback or uninstalling keeps the CRDs and the
   # custom resources; `kubectl delete -f crds/` removes both.
   enabled: true
 

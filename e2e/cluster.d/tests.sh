@@ -17,9 +17,8 @@ kubernetes_tests() {
     esac
     make_images
     # No test of the gate needs these.
-    [[ $which == gate ]] || make_later_image
+    [[ $which == gate ]] || { make_later_image; make_s3_image; }
     if [[ $which != gate && -z ${KUBECONFIG:-} ]]; then
-        make_s3_image
         make_etcdctl_image
         install_release_tools
     fi

@@ -61,7 +61,7 @@ write() {
     return 1
 }
 
-# follow KIND JSONPATH FUNCTION: calls the function with these fields of each object, and again when the object changes.
+# follow KIND JSONPATH FUNCTION LEAST: calls the function with at least LEAST of these fields of each object, and again when the object changes.
 # The watch brings the fields along, since each start of kubectl takes a tenth of a second of a processor.
 # `set -e` does not hold in the function, which must return after each step that fails.
 follow() {
@@ -69,11 +69,13 @@ follow() {
     # A watch ends by itself from time to time.
     while :; do
         while read -ra fields; do
+            # A watch that the API server ends can leave an empty line, or a part of one.
+            ((${#fields[@]} >= $4)) || continue
             "$3" "${fields[@]}" || echo "$3 failed: ${fields[*]}"
         done < <(kubectl get "$1" --all-namespaces --watch -o jsonpath="$2"'{"\n"}')
         sleep 1
     done
 }
 
-follow persistentvolumes '{.status.phase} {.metadata.name} {.metadata.deletionTimestamp}' take_back &
-follow persistentvolumeclaims "$claim_line" provide
+follow persistentvolumes '{.status.phase} {.metadata.name} {.metadata.deletionTimestamp}' take_back 2 &
+follow persistentvolumeclaims "$claim_line" provide 5

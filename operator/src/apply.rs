@@ -8,7 +8,7 @@ pub(crate) mod claims;
 pub(crate) mod kv_user;
 mod password_key;
 mod selector;
-mod volumes;
+pub(crate) mod volumes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{
     Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, Preconditions,
+    PropagationPolicy,
 };
 use kube::{Client, Resource, ResourceExt};
 use operator_api::membership::{Initialization, Step};
@@ -30,10 +31,11 @@ use crate::certificates::token;
 use crate::ip_family::IpFamily;
 use crate::members::{Members, StepError};
 use crate::memory::{Applied, Refusal, ResourceState, version};
-use crate::names::{DATA_CLAIM, INITIALIZATION_ANNOTATION, MANAGED_BY, MANAGER, accepted_config_map};
+use crate::names::{INITIALIZATION_ANNOTATION, MANAGED_BY, MANAGER, VOLUMES_ANNOTATION, accepted_config_map};
 use crate::observe::{self, GroupSecret, UnusableSecret};
 use crate::ownership::{NotOurs, is_of_group, is_orphan_of};
 use crate::plan::failures::Failure;
+use crate::plan::restore::{VolumeSet, has_other_template};
 use crate::plan::slices::SliceState;
 use crate::plan::{Action, Observed};
 use crate::validate::{Storage, Validated};
@@ -91,6 +93,14 @@ pub(crate) enum Apply {
 }
 
 impl Apply {
+    /// Wraps the API server's error with the operation that has failed.
+    pub(crate) fn of(what: impl Into<String>) -> impl FnOnce(kube::Error) -> Self {
+        |source| Self::Api {
+            what: what.into(),
+            source,
+        }
+    }
+
     /// Whether this is a write conflict or a busy member. Both are transient and resolved by the next reconcile.
     pub(crate) fn is_conflict(&self) -> bool {
         self.failure() == Failure::Conflict
@@ -224,13 +234,14 @@ pub(crate) async fn secret(
         false => None,
     };
     let mut secret = build::token_secret(group, &token_text, password_key.as_deref());
-    if reported != Initialization::Never {
-        secret.metadata.annotations = Some(BTreeMap::from([mark(&reported)]));
-    }
+    let volumes = observe::last_volumes(client, group).await;
+    let volumes = volumes.map_err(Apply::of("looking for the group's volumes"))?;
+    secret.metadata.annotations = Some(marks(&reported, &volumes));
     let made = create(client, group, &secret, "creating the secret").await?;
     Ok(GroupSecret {
         token: token_text,
         initialization: reported,
+        volumes,
         resource_version: made.metadata.resource_version.unwrap_or_default(),
     })
 }
@@ -242,11 +253,21 @@ pub(crate) async fn record(
     secret: &GroupSecret,
     initialization: Initialization,
 ) -> Result<GroupSecret, Apply> {
+    record_with(client, group, secret, (secret.volumes.clone(), initialization)).await
+}
+
+/// Like [`record`], and changes the group's volumes in the same write.
+pub(crate) async fn record_with(
+    client: &Client,
+    group: &Validated,
+    secret: &GroupSecret,
+    (volumes, initialization): (VolumeSet, Initialization),
+) -> Result<GroupSecret, Apply> {
     let api: Api<Secret> = Api::namespaced(client.clone(), &group.names.namespace);
     let name = group.names.token_secret();
-    let (key, value) = mark(&initialization);
+    let annotations = marks(&initialization, &volumes);
     let patch = json!({
-        "metadata": {"resourceVersion": secret.resource_version, "annotations": {key: value}}
+        "metadata": {"resourceVersion": secret.resource_version, "annotations": annotations}
     });
     let params = PatchParams {
         field_manager: Some(MANAGER.to_owned()),
@@ -262,15 +283,24 @@ pub(crate) async fn record(
     Ok(GroupSecret {
         token: secret.token.clone(),
         initialization,
+        volumes,
         resource_version: written.metadata.resource_version.unwrap_or_default(),
     })
 }
 
-fn mark(initialization: &Initialization) -> (String, String) {
-    (
-        INITIALIZATION_ANNOTATION.to_owned(),
-        serde_json::to_string(initialization).expect("the bootstrap marker serializes to JSON"),
-    )
+/// The annotations of the group's Secret. A new group has no marker.
+fn marks(initialization: &Initialization, volumes: &VolumeSet) -> BTreeMap<String, String> {
+    let marks = [
+        (
+            INITIALIZATION_ANNOTATION,
+            json!(initialization),
+            *initialization != Initialization::Never,
+        ),
+        (VOLUMES_ANNOTATION, json!(volumes), true),
+    ];
+    let set = marks.into_iter().filter(|(.., is_set)| *is_set);
+    set.map(|(name, value, _)| (name.to_owned(), value.to_string()))
+        .collect()
 }
 
 /// Deletes the ConfigMaps of old revisions, which no pod uses any more.
@@ -481,15 +511,19 @@ impl ActionExecutor<'_> {
             Action::Nothing => Ok(()),
             Action::Membership(step) => self.step(step, memory).await,
             Action::Replace { pod, uid, .. } => self.delete_pod(pod, uid).await,
-            Action::GrowVolumes {
-                stateful_set,
-                uid,
-                pods,
-                size,
-            } => {
-                let mut sets = self.group.sets();
-                match sets.find(|set| set.names.stateful_set() == *stateful_set) {
-                    Some(set) => volumes::grow(self.client, set, *pods, (uid, size)).await,
+            Action::Vacate => self.vacate().await,
+            Action::ChangeVolumes { stateful_set, .. } => {
+                let set = self
+                    .group
+                    .sets()
+                    .find(|set| set.names.stateful_set() == *stateful_set);
+                let caches = self
+                    .observed
+                    .caches
+                    .get(stateful_set)
+                    .map(|caches| &caches.stateful_set);
+                match set.zip(caches.or(self.observed.stateful_set.as_ref())) {
+                    Some((set, found)) => volumes::change(self.client, set, found).await,
                     None => Ok(()),
                 }
             }
@@ -537,13 +571,33 @@ impl ActionExecutor<'_> {
         Ok(())
     }
 
+    async fn vacate(&self) -> Result<(), Apply> {
+        let set = self.observed.stateful_set.as_ref();
+        if let Some(set) = set.filter(|_| has_other_template(self.group, self.observed)) {
+            volumes::delete_stateful_set(self.client, self.group, &set.uid, PropagationPolicy::Background)
+                .await?;
+        }
+        for pod in self
+            .observed
+            .leaving_pods
+            .iter()
+            .filter(|pod| !pod.is_terminating)
+        {
+            self.delete_pod(&pod.name, &pod.uid).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes a pod by UID, so that a newer pod of the same name is left alone.
     async fn delete_pod(&self, name: &str, uid: &str) -> Result<(), Apply> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.group.names.namespace);
-        let params = DeleteParams::default().preconditions(Preconditions {
+        let mut params = DeleteParams::default().preconditions(Preconditions {
             uid: Some(uid.to_owned()),
             ..Preconditions::default()
         });
+        // A lost node has no kubelet to confirm the end. Only a member that has left the group is deleted this way.
+        let is_lost = self.observed.pods.get(name).is_some_and(|pod| pod.is_lost);
+        params.grace_period_seconds = (is_lost && self.observed.has_left(name)).then_some(0);
         is_gone(api.delete(name, &params).await, || {
             format!("deleting the pod {name}")
         })
@@ -552,7 +606,7 @@ impl ActionExecutor<'_> {
     /// Deletes the volume claim of a pod. Kubernetes removes the claim once the pod is gone, and the next pod gets an
     /// empty volume.
     async fn delete_disk(&self, pod: &str) -> Result<(), Apply> {
-        let name = format!("{DATA_CLAIM}-{pod}");
+        let name = self.group.names.volume_claim_of(pod);
         let api: Api<PersistentVolumeClaim> =
             Api::namespaced(self.client.clone(), &self.group.names.namespace);
         is_gone(api.delete(&name, &DeleteParams::default()).await, || {
@@ -561,7 +615,7 @@ impl ActionExecutor<'_> {
     }
 }
 
-fn is_gone<T>(outcome: Result<T, kube::Error>, what: impl Fn() -> String) -> Result<(), Apply> {
+pub(crate) fn is_gone<T>(outcome: Result<T, kube::Error>, what: impl Fn() -> String) -> Result<(), Apply> {
     match outcome {
         Ok(_) => Ok(()),
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),

@@ -10,6 +10,7 @@ mod network_policy;
 mod pod_disruption_budget;
 mod pod_monitor;
 mod rbac;
+mod restore_job;
 mod secrets;
 mod services;
 mod stateful_set;
@@ -29,6 +30,7 @@ pub(crate) use backup_job::{backup_job, scheduled_backup};
 pub(crate) use config_map::{GENERATION_KEY, SPEC_KEY};
 pub(crate) use endpoint_slice::{LeaderEndpoint, leader_slice, routed_pod, slice_state};
 pub(crate) use pod_monitor::resource as pod_monitor_resource;
+pub(crate) use restore_job::{restore_claim, restore_job};
 pub(crate) use secrets::{
     Ca, PREVIOUS_KEY, PeerCertificates, ca_secret, password_key_secret, peer_tls_secret, server_secrets,
     token_secret,
@@ -81,6 +83,8 @@ pub(crate) struct BuildInputs {
     /// Size in the StatefulSet's volume claim template, which is immutable: see `plan/volumes.rs`. `None` uses the
     /// resource's size.
     pub volume_size: Option<Quantity>,
+    /// The class in the same template, which counts only beside `volume_size`.
+    pub volume_class: Option<String>,
     /// Labels and annotations in the same template, which are immutable too. `None` uses the resource's.
     pub claim_metadata: Option<ClaimMetadata>,
     /// Current value of [`PODS_CERTIFICATES_ANNOTATION`](crate::names::PODS_CERTIFICATES_ANNOTATION) on the

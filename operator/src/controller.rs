@@ -16,7 +16,7 @@ use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, Resource as _, ResourceExt};
 use operator_api::ServiceKind;
-use operator_api::resources::KvUser;
+use operator_api::resources::{KvUser, RestorePhase};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -33,6 +33,7 @@ use crate::plan::failures::Failure;
 use crate::plan::requeue;
 use crate::records::boot::BootRecords;
 use crate::records::{GroupKey, Index, report_unobserved};
+use crate::restores::{self, Restores};
 use crate::status::events;
 use crate::validate::Settings;
 
@@ -77,6 +78,7 @@ struct Context {
     shared: Shared,
     stores: Stores,
     memories: Arc<ResourceStates>,
+    restores: Restores,
     /// Watched only by the controller of stores.
     users: Index<KvUser>,
     /// Watched only by the controller of boot servers.
@@ -105,6 +107,8 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
         controller =
             controller.reconcile_on(changes.map(|key| ObjectRef::new(&key.name).within(&key.namespace)));
     }
+    let (restores, changes) = Restores::watch::<K>(api_in(&watching, namespace.as_deref()));
+    controller = controller.reconcile_on(changes);
     let (filled, is_filled) = watch::channel(false);
     let first_look = {
         let (stores, fleet) = (stores.clone(), Arc::clone(&shared.fleet));
@@ -124,6 +128,7 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
         is_filled,
         memories,
         users,
+        restores,
     });
     let reconciles = controller
         .run(reconcile::<K>, on_error::<K>, Arc::clone(&context))
@@ -155,7 +160,7 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
     }
 }
 
-/// Counts the resources, and forgets the deleted ones. Never returns.
+/// Counts the resources, forgets the deleted ones, and tells restores that their group is missing. Never returns.
 async fn tidy<K: Group>(context: &Context, resources: &Store<Decoded<K>>) {
     let mut tick = tokio::time::interval(TIDY_INTERVAL);
     loop {
@@ -166,6 +171,14 @@ async fn tidy<K: Group>(context: &Context, resources: &Store<Decoded<K>>) {
             there.iter().filter_map(|resource| resource.uid()).collect();
         context.memories.keep(|uid| uids.contains(uid));
         context.boot.keep(|key| has(resources, key));
+        let is_missing = |key: &GroupKey| *context.is_filled.borrow() && !has(resources, key);
+        for restore in context.restores.unfinished::<K>(is_missing) {
+            let why = format!("there is no {} {}", K::kind(&()), restore.spec.of.name);
+            // The next round repeats a write that fails.
+            restores::report(&context.shared.client, &restore, RestorePhase::Waiting, &why)
+                .await
+                .ok();
+        }
     }
 }
 

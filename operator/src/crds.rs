@@ -4,6 +4,7 @@
 //! to what the API server accepts.
 
 mod convention;
+mod install;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,10 +12,11 @@ use std::path::Path;
 use anyhow::Context;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt as _;
-use operator_api::resources::{BootDevice, BootProfile, KvUser, QuorateBackup};
+use operator_api::resources::{BootDevice, BootProfile, KvUser, QuorateBackup, QuorateRestore};
 use serde_json::Value;
 
 use crate::kinds::{self, Group};
+pub(crate) use install::install;
 
 /// The CRDs of all kinds.
 fn crds() -> Vec<CustomResourceDefinition> {
@@ -36,6 +38,7 @@ fn crds() -> Vec<CustomResourceDefinition> {
     kinds::each(&mut crds);
     crds.0.extend([
         QuorateBackup::crd(),
+        QuorateRestore::crd(),
         BootProfile::crd(),
         BootDevice::crd(),
         KvUser::crd(),

@@ -72,6 +72,11 @@ pub(crate) trait Group:
     /// `is_recorded` is whether the spec comes from such a record.
     fn state_defaults(&mut self, _is_recorded: bool) {}
 
+    /// The memory that a member needs for as much data as the resource allows, if it keeps its data in memory.
+    fn memory_needed(&self) -> Option<operator_api::Bytes> {
+        None
+    }
+
     /// Whether the operator creates a store's first `KvUser`.
     fn has_default_user(&self) -> bool {
         false

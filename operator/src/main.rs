@@ -1,6 +1,7 @@
 //! `quorate-operator`: turns custom resources into replicated services.
 
 mod accepted;
+mod addresses;
 mod api_server;
 mod apply;
 mod backups;
@@ -21,6 +22,7 @@ mod observe;
 mod ownership;
 mod plan;
 mod records;
+mod restores;
 mod run;
 mod status;
 mod validate;
@@ -49,18 +51,26 @@ enum Command {
         #[arg(long, value_name = "DIR", default_value = "crds")]
         out: PathBuf,
     },
+    /// Install or upgrade the CRDs in the cluster. One that has fields which this version lacks is left as it is.
+    InstallCrds,
 }
 
 fn main() -> anyhow::Result<ExitCode> {
     match Arguments::parse().command {
-        Command::Run(args) => tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(THREADS)
-            .enable_all()
-            .build()
-            .context("starting the async runtime")?
-            .block_on(run::run(*args)),
+        Command::Run(args) => runtime()?.block_on(run::run(*args)),
+        Command::InstallCrds => runtime()?.block_on(crds::install()).map(|()| ExitCode::SUCCESS),
         Command::Crds { out } => crds::write(&out).map(|()| ExitCode::SUCCESS),
     }
+}
+
+fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
+    rustls::crypto::ring::default_provider().install_default().ok();
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder
+        .worker_threads(THREADS)
+        .enable_all()
+        .build()
+        .context("starting the async runtime")
 }
 
 /// Worker threads. The operator mostly waits, and one thread per CPU would waste memory on large nodes, because the

@@ -5,16 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use kube::runtime::watcher;
 use kube::{Resource, ResourceExt};
-use operator_api::membership::{Initialization, Offer};
+use operator_api::membership::Offer;
 use operator_api::resources::ResourceStatus;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::addresses::Addresses;
 use crate::build::Child;
 use crate::ip_family::IpFamily;
+use crate::observe::GroupSecret;
 use crate::plan::Progress;
 use crate::plan::claims::ClaimInputs;
 use crate::plan::kv_users::Credentials;
@@ -44,20 +46,24 @@ pub(crate) struct ResourceState {
     pub applied: BTreeMap<ChildKey, Applied>,
     /// Identity that the leader allocated for a new member, until it is sent to that member.
     pub offer: Option<Offer>,
-    /// The admin token and the bootstrap marker; `None` before they are read.
-    pub secret: Option<(String, Initialization)>,
-    /// When they were last read.
+    /// The group's Secret; `None` before it is read.
+    pub secret: Option<GroupSecret>,
+    /// When it was last read.
     pub secret_read: Option<Instant>,
-    /// The generation and the pods' UIDs for which no volume claim was found deleted, and when.
+    /// The generation and the pods' UIDs for which the volume claims were last read, and when.
     pub claims_read: Since<(Option<i64>, Vec<String>)>,
+    /// The claims that were found then, by name.
+    pub found_claims: BTreeMap<String, PersistentVolumeClaim>,
+    /// The restore whose group has not been bootstrapped yet, and since when.
+    pub unstarted_restore: Since<Option<String>>,
     /// The object of the spec that the API server refuses.
     pub refusal: Option<Refusal>,
     /// The record of the last valid spec.
     pub accepted: Option<ConfigMap>,
     /// The CA bundle for a store's clients, if there is one, and when its Secret was last read.
     pub server_ca: Option<(Option<String>, Instant)>,
-    /// The generation for which it was read.
-    pub server_ca_generation: Option<i64>,
+    /// The generation and the addresses for which it was read.
+    pub server_ca_for: Option<(Option<i64>, Addresses)>,
     /// What is in the Secret of each `KvUser`, by that resource's UID.
     pub users: BTreeMap<String, UserSecret>,
     /// The addresses of the load balancer, with the version of the Service that had them.

@@ -28,6 +28,15 @@ pub(crate) const SCHEDULED_LABEL: &str = "quorate.dev/scheduled";
 /// resource's status is not enough, because restoring the resource from a cluster backup drops the status.
 pub(crate) const INITIALIZATION_ANNOTATION: &str = "quorate.dev/initialization";
 
+/// Annotation of the same Secret: the group's [`VolumeSet`](crate::plan::restore::VolumeSet). One write thus changes both.
+pub(crate) const VOLUMES_ANNOTATION: &str = "quorate.dev/volumes";
+
+/// Annotation of a volume claim whose class or size the resource has given up. Its member is replaced.
+pub(crate) const OUTDATED_ANNOTATION: &str = "quorate.dev/outdated";
+
+/// Annotation of a pod: when the client ports' certificate last changed. The kubelet renews a changed pod's files at once.
+pub(crate) const REISSUED_ANNOTATION: &str = "quorate.dev/certificate-issued-at";
+
 /// Annotation of a volume claim: the UUID of the group whose data it holds. The operator never deletes a claim that
 /// holds another group's data.
 pub(crate) const GROUP_ANNOTATION: &str = "quorate.dev/group-id";
@@ -116,11 +125,17 @@ pub(crate) const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/ser
 /// File mode of mounted Secrets: the group of the pod may read them.
 pub(crate) const SECRET_MODE: i32 = 0o440;
 
-/// Name of the volume claim in the StatefulSet's template.
+/// Name of the volume claim in the StatefulSet's template, until the group is restored in place.
 pub(crate) const DATA_CLAIM: &str = "data";
 
 /// Name of the container that takes a backup and reports the result in its termination message.
 pub(crate) const BACKUP_CONTAINER: &str = "backup";
+
+/// Name of the container that runs a member or an edge cache.
+pub(crate) const AGENT_CONTAINER: &str = "agent";
+
+/// Name of the container that puts a backup on a new volume.
+pub(crate) const RESTORE_CONTAINER: &str = "restore";
 
 /// Name of the container that test-restores a backup.
 pub(crate) const TRIAL_CONTAINER: &str = "trial";
@@ -170,6 +185,8 @@ pub(crate) struct Names {
     pub cache: Option<String>,
     /// The resource's `service.portOffset`.
     pub port_offset: u16,
+    /// Name of the volume claim in the StatefulSet's template, with which the claims' names begin.
+    pub claim_template: String,
 }
 
 impl Names {
@@ -264,7 +281,17 @@ impl Names {
 
     /// The volume claim of a pod, as the StatefulSet names it.
     pub(crate) fn volume_claim(&self, ordinal: i32) -> String {
-        format!("{DATA_CLAIM}-{}", self.pod(ordinal))
+        self.volume_claim_of(&self.pod(ordinal))
+    }
+
+    pub(crate) fn volume_claim_of(&self, pod: &str) -> String {
+        format!("{}-{pod}", self.claim_template)
+    }
+
+    /// The name of the template that a claim of these pods was made from.
+    pub(crate) fn template_of<'a>(&self, claim: &'a str) -> Option<&'a str> {
+        let (rest, _ordinal) = claim.rsplit_once('-')?;
+        rest.strip_suffix(&self.stateful_set())?.strip_suffix('-')
     }
 
     /// Name of the headless Service that gives each member a DNS name.
@@ -362,8 +389,13 @@ impl Names {
 
     /// `host:port` where clients reach the group's leader, or these caches.
     pub(crate) fn client_address(&self, port: u16) -> String {
+        format!("{}:{port}", self.client_host())
+    }
+
+    /// The DNS name of the clients' Service.
+    pub(crate) fn client_host(&self) -> String {
         format!(
-            "{}.{}.svc.{}:{port}",
+            "{}.{}.svc.{}",
             self.stateful_set(),
             self.namespace,
             self.cluster_domain

@@ -18,13 +18,15 @@ use crate::build::LeaderEndpoint;
 use crate::ip_family::IpFamily;
 use crate::members::{AdminEndpoint, Members};
 use crate::names::{
-    CONFIG_ANNOTATION, FLEET_ANNOTATION, GENERATION_ANNOTATION, INITIALIZATION_ANNOTATION, PEER_TLS_VOLUME,
-    PODS_CERTIFICATES_ANNOTATION, TEMPLATES_ANNOTATION, TOKEN_KEY,
+    CONFIG_ANNOTATION, FLEET_ANNOTATION, GENERATION_ANNOTATION, GROUP_ANNOTATION, INITIALIZATION_ANNOTATION,
+    OUTDATED_ANNOTATION, PEER_TLS_VOLUME, PODS_CERTIFICATES_ANNOTATION, TEMPLATES_ANNOTATION, TOKEN_KEY,
+    VOLUMES_ANNOTATION,
 };
 use crate::ownership::{is_of_group, is_orphan_of, is_owned};
 use crate::plan::fleet::{Mark, Slot};
 use crate::plan::old_volumes::OldVolume;
-use crate::plan::{CacheSet, Observed, Pod, StatefulSet};
+use crate::plan::restore::VolumeSet;
+use crate::plan::{CacheSet, Observed, Pod, StatefulSet, Volume};
 use crate::validate::{ClaimMetadata, Storage, Validated};
 
 /// Watched objects that belong to one kind of resource, in one namespace or in all.
@@ -56,7 +58,8 @@ pub(crate) struct GroupSecret {
     pub token: String,
     /// The bootstrap marker.
     pub initialization: Initialization,
-    /// Resource version for compare-and-swap writes. Empty if the Secret came from memory.
+    pub volumes: VolumeSet,
+    /// Resource version for compare-and-swap writes.
     pub resource_version: String,
 }
 
@@ -92,9 +95,17 @@ pub(crate) fn group_secret(secret: Secret) -> Result<GroupSecret, UnusableSecret
             unusable("has an unreadable annotation quorate.dev/initialization: delete the annotation, and the operator restores it")
         })?,
     };
+    let volumes = secret
+        .annotations()
+        .get(VOLUMES_ANNOTATION)
+        .map(|text| serde_json::from_str(text));
+    let volumes = volumes.transpose().map_err(|_| {
+        unusable("has an unreadable annotation quorate.dev/volumes: delete the Secret, and the operator recreates it")
+    })?;
     Ok(GroupSecret {
         token,
         initialization,
+        volumes: volumes.unwrap_or_default(),
         resource_version: secret.metadata.resource_version.unwrap_or_default(),
     })
 }
@@ -184,27 +195,27 @@ pub(crate) async fn observe(
     group: &Validated,
     stores: &Stores,
     members: &Members,
-    initialization: Initialization,
+    secret: &GroupSecret,
     offer: Option<Offer>,
 ) -> Observed {
-    let stateful_set = stateful_set(group, stores);
+    let (stateful_set, is_switching) = (stateful_set(group, stores), secret.volumes.switch.is_some());
     // Look at every possible ordinal if the StatefulSet is missing, because pods can outlive it. Do the same for a
     // hibernating group, which must wait for the pods of removed members to terminate.
     let seats = stateful_set
         .as_ref()
-        .filter(|_| !group.hibernates)
+        .filter(|_| !group.hibernates && !is_switching)
         .map_or(PODS_MAX, |found| found.replicas)
         .max(group.replicas)
         .min(PODS_MAX);
     let now = Timestamp::now();
     let names: Vec<_> = (0..seats).map(|ordinal| group.names.pod(ordinal)).collect();
-    let pods: BTreeMap<_, _> = names
+    let (leaving_pods, pods): (Vec<_>, Vec<_>) = names
         .iter()
         .filter_map(|name| find(&stores.pods, group, name))
         .filter(|found| is_pod_of(found, group))
         .map(|found| pod(&found, now))
-        .map(|pod| (pod.name.clone(), pod))
-        .collect();
+        .partition(|pod| is_switching && !pod.claims.contains(&group.names.volume_claim_of(&pod.name)));
+    let pods = BTreeMap::from_iter(pods.into_iter().map(|pod| (pod.name.clone(), pod)));
     let admin_endpoints = admin_endpoints(group, pods.values());
     let mut answers: BTreeMap<_, _> = members.statuses(admin_endpoints).await.into_iter().collect();
     for name in names.into_iter().take(group.replicas_usize()) {
@@ -214,15 +225,15 @@ pub(crate) async fn observe(
         answers.entry(name.clone()).or_insert(None);
     }
     Observed {
-        has_old_volumes: false,
-        may_install: false,
-        zones: 0,
         pods,
+        is_switching,
+        leaving_pods,
         stateful_set,
         caches: caches(group, stores),
-        initialization,
+        initialization: secret.initialization.clone(),
         answers,
         offer,
+        ..Observed::default()
     }
 }
 
@@ -327,18 +338,9 @@ fn read(found: &apps::StatefulSet) -> StatefulSet {
         uid: found.metadata.uid.clone().unwrap_or_default(),
         is_terminating: found.metadata.deletion_timestamp.is_some(),
         claim_metadata: claim.map(|claim| ClaimMetadata::found_on(&claim.metadata)),
-        volume_size: claim
-            .and_then(|claim| {
-                claim
-                    .spec
-                    .as_ref()?
-                    .resources
-                    .as_ref()?
-                    .requests
-                    .as_ref()?
-                    .get("storage")
-            })
-            .map(|size| Quantity(size.0.clone())),
+        volume_size: claim.and_then(requested),
+        volume_class: claim.and_then(|claim| claim.spec.as_ref()?.storage_class_name.clone()),
+        claim_template: claim.and_then(|claim| claim.metadata.name.clone()),
         replicas: spec.and_then(|spec| spec.replicas).unwrap_or_default(),
         of_generation: found
             .annotations()
@@ -357,6 +359,59 @@ fn read(found: &apps::StatefulSet) -> StatefulSet {
         update_revision: status.update_revision.filter(|_| is_seen),
         refusal: None,
     }
+}
+
+fn requested(claim: &core::PersistentVolumeClaim) -> Option<Quantity> {
+    let requests = claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?;
+    Some(Quantity(requests.get("storage")?.0.clone()))
+}
+
+pub(crate) fn volume(claim: &core::PersistentVolumeClaim) -> Volume {
+    let capacity = claim
+        .status
+        .as_ref()
+        .and_then(|status| status.capacity.as_ref()?.get("storage"));
+    Volume {
+        class: claim
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.storage_class_name.clone()),
+        requested: requested(claim).and_then(|size| size.bytes()),
+        capacity: capacity.and_then(|size| Quantity(size.0.clone()).bytes()),
+        is_outdated: claim.annotations().contains_key(OUTDATED_ANNOTATION),
+        is_deleted: claim.metadata.deletion_timestamp.is_some(),
+        group_id: claim.annotations().get(GROUP_ANNOTATION).cloned(),
+    }
+}
+
+/// The claims of all sets of volumes that a group's members have had.
+pub(crate) async fn all_claims(
+    client: &Client,
+    group: &Validated,
+) -> kube::Result<Vec<core::PersistentVolumeClaim>> {
+    let api = Api::namespaced(client.clone(), &group.names.namespace);
+    Ok(api
+        .list(&ListParams::default().labels(&group.names.selector_text()))
+        .await?
+        .items)
+}
+
+/// The volumes that a group without a Secret has last run on. Only a member's claim names a group, and each restore that
+/// succeeds creates newer ones.
+pub(crate) async fn last_volumes(client: &Client, group: &Validated) -> kube::Result<VolumeSet> {
+    let mut set = VolumeSet::default();
+    if let Storage::Persistent { .. } = group.storage {
+        let claims = all_claims(client, group).await?.into_iter();
+        let used = claims.filter(|claim| claim.annotations().contains_key(GROUP_ANNOTATION));
+        let newest = used.max_by_key(|claim| claim.creation_timestamp().map(|time| time.0));
+        if let Some(template) = newest
+            .as_ref()
+            .and_then(|claim| group.names.template_of(claim.metadata.name.as_ref()?))
+        {
+            template.clone_into(&mut set.template);
+        }
+    }
+    Ok(set)
 }
 
 /// The slot that a StatefulSet's group occupies in a fleet upgrade.
@@ -415,6 +470,15 @@ fn pod(found: &core::Pod, now: Timestamp) -> Pod {
             .filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone()))
             .collect(),
         is_volume_deleted: false,
+        is_lost: false,
+        is_out_of_memory: status
+            .container_statuses
+            .iter()
+            .flatten()
+            .filter_map(out_of_memory)
+            .any(|killed| {
+                ready.is_none() || seconds_since(killed.finished_at.as_ref(), now) < OUT_OF_MEMORY_SECONDS
+            }),
         trouble: container_trouble(&found.name_any(), &status).or_else(|| {
             condition("PodScheduled")
                 .filter(|scheduled| scheduled.status == "False")
@@ -429,6 +493,13 @@ fn pod(found: &core::Pod, now: Timestamp) -> Pod {
                 })
         }),
     }
+}
+
+/// A container's last end, if the kernel killed it for its memory.
+pub(crate) fn out_of_memory(container: &core::ContainerStatus) -> Option<&core::ContainerStateTerminated> {
+    let mut states = [&container.state, &container.last_state].into_iter().flatten();
+    let ended = states.find_map(|state| state.terminated.as_ref());
+    ended.filter(|ended| ended.reason.as_deref() == Some("OOMKilled"))
 }
 
 /// Why a container is not running, if Kubernetes is backing off or cannot start it.
@@ -467,7 +538,7 @@ fn shortened(text: &str) -> String {
     text.chars().take(MESSAGE_CHARS_MAX).collect()
 }
 
-fn seconds_since(time: Option<&Time>, now: Timestamp) -> i64 {
+pub(crate) fn seconds_since(time: Option<&Time>, now: Timestamp) -> i64 {
     time.map_or(0, |time| (now.as_second() - time.0.as_second()).max(0))
 }
 
@@ -483,6 +554,9 @@ const TROUBLES: [&str; 8] = [
     "RunContainerError",
 ];
 
+/// For how long a member that runs again is still reported as killed for its memory.
+const OUT_OF_MEMORY_SECONDS: i64 = 600;
+
 /// Fragment of the scheduler's message for a node on which another pod has a host port that this pod needs.
 const PORTS_TAKEN: &str = "didn't have free ports";
 
@@ -497,7 +571,7 @@ const MESSAGE_CHARS_MAX: usize = 300;
 
 /// Maximum number of pods observed per group. A group has at most seven members and may be scaling; more pods mean a
 /// manually edited StatefulSet.
-const PODS_MAX: i32 = 16;
+pub(crate) const PODS_MAX: i32 = 16;
 
 #[cfg(test)]
 mod tests {

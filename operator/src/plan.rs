@@ -19,16 +19,18 @@ pub(crate) mod nodes;
 pub(crate) mod old_volumes;
 pub(crate) mod placement;
 pub(crate) mod recovery;
+mod replacement;
 pub(crate) mod requeue;
+pub(crate) mod restore;
 pub(crate) mod slices;
 mod upgrade;
-mod volumes;
+pub(crate) mod volumes;
 
 use std::collections::BTreeMap;
 
-use operator_api::MemberStatus;
 use operator_api::membership::{self, Initialization, Offer, Step};
 use operator_api::resources::Quantity;
+use operator_api::{GroupMember, MemberStatus};
 
 use crate::validate::{ClaimMetadata, Validated};
 
@@ -60,6 +62,24 @@ pub(crate) struct Pod {
     pub claims: Vec<String>,
     /// Whether one of them has been deleted. Kubernetes then removes the volume as soon as the pod stops.
     pub is_volume_deleted: bool,
+    /// Whether the kernel has killed it for its memory, and it has not run for long since.
+    pub is_out_of_memory: bool,
+    /// Whether its node or its volume has been gone for `replaceLostAfterSeconds`.
+    pub is_lost: bool,
+}
+
+/// The fields of a member's volume claim that the planner needs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Volume {
+    pub class: Option<String>,
+    /// The bytes that the claim requests, and those that it has once it is bound.
+    pub requested: Option<u64>,
+    pub capacity: Option<u64>,
+    /// See [`OUTDATED_ANNOTATION`](crate::names::OUTDATED_ANNOTATION).
+    pub is_outdated: bool,
+    pub is_deleted: bool,
+    /// The group whose data it holds, once its member has joined.
+    pub group_id: Option<String>,
 }
 
 /// The observed state of one of the group's StatefulSets.
@@ -69,6 +89,9 @@ pub(crate) struct StatefulSet {
     pub replicas: i32,
     /// The size of the volumes that new pods get; none without volumes.
     pub volume_size: Option<Quantity>,
+    /// Their class, and the name of their template.
+    pub volume_class: Option<String>,
+    pub claim_template: Option<String>,
     /// Labels and annotations of the volume claim template; none without volumes.
     pub claim_metadata: Option<ClaimMetadata>,
     /// Whether the StatefulSet is being deleted. It is then recreated and adopts the running pods.
@@ -117,10 +140,16 @@ pub(crate) struct CacheSet {
 }
 
 /// The observed state of a group.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Observed {
     /// The members' pods, by name.
     pub pods: BTreeMap<String, Pod>,
+    /// Their volume claims, by the pods' names.
+    pub volumes: BTreeMap<String, Volume>,
+    /// Whether a restore switches the group to other volumes, or back.
+    pub is_switching: bool,
+    /// The pods that still run on the volumes that the group leaves then. They are not among `pods`.
+    pub leaving_pods: Vec<Pod>,
     /// The members' StatefulSet, if it exists.
     pub stateful_set: Option<StatefulSet>,
     /// The StatefulSets of the edge caches by name, including those of sites that were removed from the resource.
@@ -133,6 +162,8 @@ pub(crate) struct Observed {
     pub offer: Option<Offer>,
     /// Whether volumes of a deleted resource may hold a group that the bootstrap marker does not know.
     pub has_old_volumes: bool,
+    /// Whether the group has lost its pods because its namespace is being deleted.
+    pub is_being_deleted: bool,
     /// Whether hibernation waits, because the running group may have the order for a `BootDevice`'s installation.
     pub may_install: bool,
     /// The number of zones with a node that could run a member; 0 if that is unknown.
@@ -151,6 +182,17 @@ impl Observed {
 
     fn answer(&self, name: &str) -> Option<&MemberStatus> {
         self.answers.get(name).and_then(Option::as_ref)
+    }
+
+    /// The member of this name, if there is a leader and it lists one.
+    fn recorded(&self, name: &str) -> Option<&GroupMember> {
+        let detail = self.leader()?.detail.as_ref()?;
+        detail.members.iter().find(|member| member.name == name)
+    }
+
+    /// Whether there is a leader, and it lists no member of this name.
+    pub(crate) fn has_left(&self, name: &str) -> bool {
+        self.leader().is_some() && self.recorded(name).is_none()
     }
 
     /// Whether the member itself says that it has joined and caught up.
@@ -182,16 +224,12 @@ pub(crate) enum Action {
         /// UID of the pod: a newer pod of the same name must not be deleted.
         uid: String,
     },
-    /// Expand the volumes, and recreate the StatefulSet without restarting its pods.
-    GrowVolumes {
+    /// Delete the StatefulSet and the pods of the volumes that a restore leaves.
+    Vacate,
+    /// Expand the volumes or mark them as outdated, and recreate the StatefulSet without restarting its pods.
+    ChangeVolumes {
         /// Name of the StatefulSet: that of the members, or of some caches.
         stateful_set: String,
-        /// The StatefulSet's UID.
-        uid: String,
-        /// Number of pods that have volumes.
-        pods: i32,
-        /// The new size of each volume.
-        size: String,
     },
 }
 
@@ -279,7 +317,13 @@ impl Plan {
 
 /// Decides the next action for a group, and reports its progress.
 pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
-    let doomed = observed.pods.values().filter(|pod| pod.is_volume_deleted);
+    if let Some(plan) = restore::vacate(group, observed) {
+        return plan;
+    }
+    let doomed = observed
+        .pods
+        .values()
+        .filter(|pod| pod.is_volume_deleted && !observed.has_left(&pod.name));
     let doomed = Vec::from_iter(doomed.map(|pod| pod.name.as_str())).join(", ");
     if doomed.is_empty() {
         return hibernation::next(group, observed).unwrap_or_else(|| plan_running(group, observed));
@@ -298,7 +342,8 @@ pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
 }
 
 fn plan_running(group: &Validated, observed: &Observed) -> Plan {
-    let wanted = group.names.members(group.replicas);
+    let seats = replacement::seats(group, observed);
+    let wanted = group.names.members(seats);
     let step = if let Some(why) = why_too_early(group, observed) {
         Step::Wait { why: why.to_owned() }
     } else {
@@ -309,25 +354,35 @@ fn plan_running(group: &Validated, observed: &Observed) -> Plan {
         };
         membership::plan(&members, &wanted)
     };
-    let pods = pods(group, observed, &step);
+    let pods = pods(group, observed, &step, seats);
     let is_current = observed
         .stateful_set
         .as_ref()
         .is_none_or(|set| set.is_terminating || (set.is_current(group) && set.update_revision.is_some()));
     let upgrade = upgrade::next(group, observed, &step);
     let upgrading = upgrade.as_ref().and_then(|upgrade| upgrade.pod.clone());
-    let (action, progress) = match (membership_action(observed, &step), upgrade) {
+    // A replacement that can only wait holds nothing up: its successor may need an upgrade, or another volume.
+    let (replacement, waits) = match replacement::next(group, observed, &step) {
+        Some((Action::Nothing, progress)) => (None, Some((Action::Nothing, progress))),
+        next => (next, None),
+    };
+    let urgent = membership_action(observed, &step).map(|action| {
+        let progress = membership_progress(group, observed, &step);
+        (action, progress)
+    });
+    let (action, progress) = match (urgent.or(replacement), upgrade) {
         // A group starts with its current options: a restore may have refused the former ones.
-        (Some(Action::Membership(Step::Initialize { .. })), Some(upgrade))
+        (Some((Action::Membership(Step::Initialize { .. }), _)), Some(upgrade))
             if upgrade.action != Action::Nothing =>
         {
             (upgrade.action, upgrade.progress)
         }
         // Membership changes take priority over upgrades. But if the membership step can only wait, the upgrade
         // proceeds: the members may be waiting because their current version does not run at all.
-        (Some(action), _) => (action, membership_progress(group, observed, &step)),
+        (Some(next), _) => next,
         (None, Some(upgrade)) => (upgrade.action, upgrade.progress),
         (None, None) => volumes::next(group, observed.stateful_set.as_ref())
+            .or(waits)
             .or_else(|| caches::volumes(group, observed))
             .unwrap_or_else(|| (Action::Nothing, membership_progress(group, observed, &step))),
     };
@@ -352,8 +407,16 @@ fn plan_running(group: &Validated, observed: &Observed) -> Plan {
 fn why_too_early(group: &Validated, observed: &Observed) -> Option<&'static str> {
     let answered = Vec::from_iter(observed.answers.values().flatten());
     let may_hide_group = observed.has_old_volumes && answered.iter().all(|status| status.node_id.is_none());
+    // A restore can be taken back only until its group exists, so that waits until it could have a quorum.
+    let has_begun = match observed.initialization {
+        Initialization::Never => false,
+        Initialization::Asked { .. } => {
+            !observed.is_switching || answered.iter().any(|status| status.node_id.is_some())
+        }
+        Initialization::Done { .. } => true,
+    };
     match answered.len() {
-        _ if observed.initialization != Initialization::Never => None,
+        _ if has_begun => None,
         count if count <= group.replicas_usize() / 2 => {
             Some("waiting for a majority of the members to start")
         }
@@ -366,8 +429,7 @@ fn why_too_early(group: &Validated, observed: &Observed) -> Option<&'static str>
 
 /// The `replicas` value that the StatefulSet should have now. Scaling up takes effect at once. Scaling down waits until
 /// the members in the surplus pods have left the group.
-fn pods(group: &Validated, observed: &Observed, step: &Step) -> i32 {
-    let wanted = group.replicas;
+fn pods(group: &Validated, observed: &Observed, step: &Step, wanted: i32) -> i32 {
     let there = match &observed.stateful_set {
         Some(found) => found.replicas,
         // The StatefulSet was deleted, by the operator or by a user, but its pods are still members.
@@ -484,7 +546,7 @@ fn scaled_progress(group: &Validated, observed: &Observed) -> Progress {
             "RemovingMember",
             "the pods of removed members are terminating".to_owned(),
         ),
-        None => Progress::Complete,
+        None => volumes::expansion(group, observed).unwrap_or(Progress::Complete),
     }
 }
 

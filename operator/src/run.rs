@@ -125,7 +125,6 @@ enum LogFormat {
 /// Runs until the process gets a signal. A slow or unreachable API server does not end it.
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     start_logging(&args)?;
-    rustls::crypto::ring::default_provider().install_default().ok();
     let mut terminate = signal(SignalKind::terminate()).context("listening to signals")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("listening to signals")?;
     let asked = async {

@@ -21,6 +21,7 @@ use operator_api::resources::{
 use operator_api::verdict::{GroupHealth, Verdict};
 use operator_api::{LeaderEpoch, MemberStatus, ServiceKind};
 
+use crate::names::DATA_CLAIM;
 use crate::plan::backups::{BackupHealth, BackupSummary};
 use crate::plan::caches::UPDATING as UPDATING_CACHES;
 use crate::plan::{Observed, Plan, Progress, UPGRADING, recovery};
@@ -83,6 +84,7 @@ pub(crate) fn status(report: &Report<'_>, former: Option<&GroupStatus>, now: &Ti
         caches: caches::reports(group, observed),
         initialization: InitializationStatus::from_mark(report.initialization),
         image: Some(group.pod.image.clone()),
+        volume_claim_prefix: Some(group.names.claim_template.clone()).filter(|prefix| prefix != DATA_CLAIM),
         upgrade_step: report.plan.upgrading.as_ref().map(|(pod, reason)| UpgradeStep {
             pod: pod.clone(),
             reason: bounded(reason),
@@ -126,6 +128,7 @@ pub(crate) fn blocked(
         conditions: unobserved.map(unknown).collect(),
         reconciled_generation: kept.reconciled_generation,
         selector: kept.selector,
+        volume_claim_prefix: kept.volume_claim_prefix,
         initialization: kept.initialization,
         last_backup_trial: kept.last_backup_trial,
         ..GroupStatus::default()
@@ -234,7 +237,7 @@ fn conditions(report: &Report<'_>, ready: usize, former: Option<&GroupStatus>, n
     let is_hibernated = report.plan.is_hibernation() && report.plan.progress == Progress::Complete;
     let verdicts = [
         (!is_hibernated).then(|| ready_verdict(report, ready)),
-        Some(available(report, &verdict)),
+        Some(available(report, &verdict, former)),
         Some(leader_elected(report)),
         Some(progressing(report)),
         Some(degraded),
@@ -304,7 +307,24 @@ fn ready_verdict(report: &Report<'_>, ready: usize) -> ConditionValue {
     )
 }
 
-fn available(report: &Report<'_>, verdict: &Verdict) -> ConditionValue {
+/// The `Available` condition. Its reason tells alerts whether the group has yet to serve, or is being deleted.
+fn available(report: &Report<'_>, verdict: &Verdict, former: Option<&GroupStatus>) -> ConditionValue {
+    let mut available = serving(report, verdict);
+    let conditions = former.iter().flat_map(|former| &former.conditions);
+    let was_starting = conditions
+        .into_iter()
+        .any(|was| was.type_ == "Available" && was.reason == STARTING);
+    if available.reason == NOT_SERVING {
+        if report.observed.is_being_deleted {
+            DELETING.clone_into(&mut available.reason);
+        } else if was_starting || *report.initialization == Initialization::Never {
+            STARTING.clone_into(&mut available.reason);
+        }
+    }
+    available
+}
+
+fn serving(report: &Report<'_>, verdict: &Verdict) -> ConditionValue {
     let detail = |leader: &MemberStatus| leader.detail.clone();
     match report.observed.leader() {
         // There is a leader, but it serves no clients, for example because it cannot open its client port.
@@ -312,10 +332,10 @@ fn available(report: &Report<'_>, verdict: &Verdict) -> ConditionValue {
             let why = detail(leader).and_then(|detail| detail.alarm);
             let why = why.unwrap_or_else(|| "it reports no cause".to_owned());
             let message = format!("{} leads and cannot serve: {why}", leader.name);
-            ConditionValue::new("Available", false, "NotServing", message)
+            ConditionValue::new("Available", false, NOT_SERVING, message)
         }
         Some(_) if verdict.health == GroupHealth::Down => {
-            ConditionValue::new("Available", false, "NotServing", health::healthy(verdict).message)
+            ConditionValue::new("Available", false, NOT_SERVING, health::healthy(verdict).message)
         }
         Some(leader) => ConditionValue::new(
             "Available",
@@ -326,7 +346,7 @@ fn available(report: &Report<'_>, verdict: &Verdict) -> ConditionValue {
         None if report.plan.is_hibernation() => {
             ConditionValue::new("Available", false, "Hibernated", hibernates(report))
         }
-        None => ConditionValue::new("Available", false, "NotServing", no_leader(report)),
+        None => ConditionValue::new("Available", false, NOT_SERVING, no_leader(report)),
     }
 }
 
@@ -412,6 +432,13 @@ fn progressing(report: &Report<'_>) -> ConditionValue {
 /// The `Degraded` condition: the group needs an administrator, or runs with reduced redundancy.
 fn degraded(report: &Report<'_>, of_group: &Verdict) -> ConditionValue {
     let verdict = |reason: &str, message| ConditionValue::new("Degraded", true, reason, message);
+    if let Some(pod) = report.observed.pods.values().find(|pod| pod.is_out_of_memory) {
+        let why = format!(
+            "the kernel has killed {} for its memory: raise `resources.limits.memory`",
+            pod.name
+        );
+        return verdict("OOMKilled", why);
+    }
     if let Progress::Halted(reason, why) = &report.plan.progress {
         return verdict(reason, why.clone());
     }
@@ -456,7 +483,14 @@ fn degraded(report: &Report<'_>, of_group: &Verdict) -> ConditionValue {
     if let Some(finding) = health::lasting(report, of_group) {
         return verdict(&finding.reason, finding.to_string());
     }
-    ConditionValue::new("Degraded", false, "AsWanted", "no known problems".to_owned())
+    let (reason, why) = match of_group.health == GroupHealth::Healthy || report.plan.is_hibernation() {
+        true => ("AsWanted", "no known problems"),
+        false => (
+            "Settling",
+            "what the condition Healthy reports may be the passing effect of a change",
+        ),
+    };
+    ConditionValue::new("Degraded", false, reason, why.to_owned())
 }
 
 /// Reason and message if a change has made no progress for `upgrade.progressDeadlineSeconds`.
@@ -643,6 +677,11 @@ fn is_wanted(group: &Validated, name: &str) -> bool {
 fn bounded(text: &str) -> String {
     text.chars().take(MESSAGE_CHARS_MAX).collect()
 }
+
+/// The reasons of `Available` for a group that has served before, for a new one, and for one in a deleted namespace.
+const NOT_SERVING: &str = "NotServing";
+pub(crate) const STARTING: &str = "Starting";
+pub(crate) const DELETING: &str = "Deleting";
 
 /// Reason of `Degraded` and `Stalled` if the API server rejects the pods.
 const PODS_REFUSED: &str = "PodsRefused";

@@ -30,7 +30,7 @@ use sha2::{Digest, Sha256};
 use crate::ip_family::IpFamily;
 use crate::kinds::{ClientPort, Group, Invalid, Mount, ServerCertificate, archive, restore_file};
 use crate::names::{
-    DATA_DIR, Names, PAUSE_ANNOTATION, PEER_TLS_DIR, SERVICE_ACCOUNT_DIR, TOKEN_DIR, TOKEN_KEY,
+    DATA_CLAIM, DATA_DIR, Names, PAUSE_ANNOTATION, PEER_TLS_DIR, SERVICE_ACCOUNT_DIR, TOKEN_DIR, TOKEN_KEY,
     no_tokens_config_map,
 };
 
@@ -81,6 +81,8 @@ pub(crate) struct Validated {
     pub pod_monitor: PodMonitorSpec,
     pub storage: Storage,
     pub claim_metadata: ClaimMetadata,
+    /// After how long a member whose node or volume is gone is replaced; `None` for never.
+    pub replace_lost_after_seconds: Option<i64>,
     /// The clients' Service.
     pub service: ServiceShape,
     /// The ports that clients use.
@@ -243,13 +245,9 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
         cluster_domain: settings.cluster_domain.clone(),
         cache: None,
         port_offset: spec.service.port_offset.unwrap_or_default(),
+        claim_template: DATA_CLAIM.to_owned(),
     };
-    let mut pod = pod::pod_shape(spec, settings)?;
-    if let Some((backup, _)) = archive_access(resource) {
-        archive::add_identity(backup, &mut pod.env);
-    }
-    pod.env
-        .extend(archived(resource).and_then(|(backup, from)| archive::own_place(backup, from, &names)));
+    let pod = members_pod(resource, &names, settings)?;
     let storage = storage(spec)?;
     let service = service_shape(spec, settings.ip_family, K::USES_CLIENT_ADDRESSES);
     let ports = std::iter::once(ClientPort::of(resource)?).chain(resource.web_port()?);
@@ -279,6 +277,8 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
         pod_monitor: pod_monitor(&spec.pod_monitor, &settings.pod_monitor),
         storage,
         claim_metadata: ClaimMetadata::of(&spec.storage),
+        replace_lost_after_seconds: Some(spec.replace_lost_after_seconds.into())
+            .filter(|seconds| *seconds > 0),
         service,
         ports,
         mounts: mounts(resource),
@@ -302,6 +302,20 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
     };
     group.caches = caches::caches(resource, &group, settings)?;
     Ok(group)
+}
+
+fn members_pod<K: Group>(resource: &K, names: &Names, settings: &Settings) -> Result<PodShape, Invalid> {
+    let spec = resource.group();
+    let mut pod = pod::pod_shape(spec, settings)?;
+    if let Some(needed) = resource.memory_needed() {
+        pod.resources = resources(&pod::with_memory(&spec.resources, needed));
+    }
+    if let Some((backup, _)) = archive_access(resource) {
+        archive::add_identity(backup, &mut pod.env);
+    }
+    pod.env
+        .extend(archived(resource).and_then(|(backup, from)| archive::own_place(backup, from, names)));
+    Ok(pod)
 }
 
 fn check_replicas(replicas: i32) -> Result<(), Invalid> {

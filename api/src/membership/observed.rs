@@ -19,10 +19,11 @@ pub struct WantedMember {
 
 /// The bootstrap marker: a durable record of whether the group exists, which the driver stores outside the members'
 /// disks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Initialization {
     /// Bootstrap has never been requested.
+    #[default]
     Never,
     /// Bootstrap was requested from this member, or is about to be; the outcome is unknown. The request may be retried
     /// only on this member and with the same UUID.

@@ -32,3 +32,12 @@ pub(crate) fn budget_fits() -> Rule {
     )
     .message("`budget` must be smaller than `storage.size`: a cache's disk also holds its log")
 }
+
+/// Validation rule for an edge cache's `storage`. Its volume may hold offline writes that exist nowhere else.
+pub(crate) fn cache_class_stays() -> Rule {
+    Rule::new(
+        "has(self.storageClassName) == has(oldSelf.storageClassName) && \
+         (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)",
+    )
+    .message("`storage.storageClassName` of edge caches may not be changed")
+}

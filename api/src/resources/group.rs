@@ -46,12 +46,17 @@ pub struct CommonSpec {
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub image_pull_secrets: Vec<LocalName>,
     /// Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are
-    /// requested. A CPU limit throttles heartbeats and so causes elections; there is none by default.
+    /// requested. A store instead requests three times its quota plus 48Mi, and is limited to twice that. A CPU limit throttles heartbeats and so causes elections; there is none by default.
     #[serde(default)]
     pub resources: Resources,
     /// Where members keep their log, snapshots and files.
     #[serde(default)]
     pub storage: StorageSpec,
+    /// Seconds after which the operator replaces a member whose node or volume is gone, 0 to 604800. 0 leaves that to you.
+    /// Default: 1800.
+    #[serde(default = "default_replace_lost_after_seconds")]
+    #[schemars(range(min = 0, max = 604_800))]
+    pub replace_lost_after_seconds: i32,
     /// The Service for clients.
     #[serde(default)]
     pub service: ServiceSpec,
@@ -195,12 +200,16 @@ pub struct Resources {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16))]
     pub requests: BTreeMap<String, Quantity>,
-    /// Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.
+    /// Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit, except on the memory of a store.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16))]
     #[x_kube(validation = Rule::new("!('memory' in self) || !string(self['memory']).matches('^[1-9][0-9]{0,5}m?$')")
         .message("the `memory` limit is under 1 MB, so no pod could start: write megabytes as `512Mi`"))]
     pub limits: BTreeMap<String, Quantity>,
+}
+
+const fn default_replace_lost_after_seconds() -> i32 {
+    1800
 }
 
 const fn default_replicas() -> i32 {

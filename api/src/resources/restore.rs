@@ -6,6 +6,9 @@ use kube::core::Rule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The pattern of a moment in a continuous backup.
+pub(super) const MOMENT: &str = r"^(latest|(index|revision):[0-9]{1,19}|[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}(\.[0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2}))$";
+
 /// The backup to restore the group from, as written by `kubectl quorate backup` or `quorate-agent backup`. It is used
 /// once, at bootstrap, and may be removed afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
@@ -47,12 +50,7 @@ pub struct RestoreSpec {
     /// With type `Archive` and continuous backup: the moment to restore. It is a time such as `2026-12-21T09:36:15Z`,
     /// `index:N`, or a store's `revision:N`. Default: the last archived change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(
-        length(min = 1, max = 40),
-        regex(
-            pattern = r"^(latest|(index|revision):[0-9]{1,19}|[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}(\.[0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2}))$"
-        )
-    )]
+    #[schemars(length(min = 1, max = 40), regex(pattern = MOMENT))]
     pub to: Option<String>,
     /// With type `Archive`: take the users, passwords and bans of the restored moment. Default: false, which takes the
     /// latest ones in the archive.

@@ -37,6 +37,7 @@ pub struct SchedulingSpec {
     pub scheduler_name: Option<String>,
     /// Node and pod affinity of the pods: a Kubernetes `Affinity`, as in `pod.spec.affinity`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("properties" = kinds_of_affinity(), "x-kubernetes-preserve-unknown-fields" = null))]
     pub affinity: Option<PodPart>,
     /// How the pods are spread over racks, rooms or zones, at most 8 constraints. A constraint on
     /// `kubernetes.io/hostname` replaces `spread`. A constraint on `topology.kubernetes.io/zone` replaces the default
@@ -150,4 +151,14 @@ pub enum TolerationEffect {
     PreferNoSchedule,
     /// Running pods are evicted.
     NoExecute,
+}
+
+/// The fields of an `Affinity`, so that the API server refuses a mistyped one. The operator checks what is below them.
+fn kinds_of_affinity() -> serde_json::Value {
+    let kind = |about| serde_json::json!({"description": about, "type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    serde_json::json!({
+        "nodeAffinity": kind("The nodes that the pods may run on."),
+        "podAffinity": kind("The pods that these run beside."),
+        "podAntiAffinity": kind("The pods that these avoid."),
+    })
 }

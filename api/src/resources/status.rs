@@ -72,6 +72,10 @@ pub struct GroupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512))]
     pub image: Option<String>,
+    /// After a `QuorateRestore`: what the names of the members' volume claims begin with, instead of `data`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 63))]
+    pub volume_claim_prefix: Option<String>,
     /// The current step of a rolling update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade_step: Option<UpgradeStep>,

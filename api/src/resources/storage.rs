@@ -14,9 +14,6 @@ use crate::Bytes;
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("self.type == oldSelf.type").message("`storage.type` may not be changed"),
-    validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName) && \
-            (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)")
-        .message("`storage.storageClassName` may not be changed"),
     validation = Rule::new("self.type != 'Ephemeral' || !has(self.storageClassName)")
         .message("`storage.storageClassName` may not be set with type 'Ephemeral'"),
     validation = Rule::new("self.type != 'Ephemeral' || !has(self.whenDeleted) || self.whenDeleted == 'Delete'")
@@ -28,14 +25,15 @@ pub struct StorageSpec {
     /// others. Immutable. Default: `PersistentVolume`.
     #[serde(default, rename = "type")]
     pub type_: StorageType,
-    /// Size of each member's disk, at least 256Mi. Volumes grow where their storage class allows it, and
-    /// never shrink. Default: 2Gi.
+    /// Size of each member's disk, at least 256Mi. Volumes grow where their storage class allows it. A smaller size
+    /// replaces the members one by one; the volumes of edge caches never shrink. Default: 2Gi.
     #[serde(default = "default_size")]
     #[schemars(with = "Bytes")]
     #[x_kube(validation = Rule::new("quantity(string(self)).compareTo(quantity('256Mi')) >= 0")
         .message("`storage.size` must be at least 256Mi"))]
     pub size: Quantity,
-    /// The storage class of the volumes. Immutable. Default: the cluster's default class.
+    /// The storage class of the volumes. A change replaces the members one by one; that of edge caches is immutable.
+    /// Default: the cluster's default class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,

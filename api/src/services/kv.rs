@@ -13,6 +13,23 @@ use super::{Description, Protocol};
 use crate::Bytes;
 use crate::config::ServerTls;
 
+/// The memory of a member whose store is empty.
+const MEMORY_BASE: Bytes = Bytes::mebi(48);
+/// A member holds two copies of the store while it rejoins. The history and the requests in flight take up to one more.
+const MEMORY_PER_BYTE: u64 = 3;
+
+/// The memory that a member needs for a store of this quota.
+#[must_use]
+pub fn kv_memory_for(quota: Bytes) -> Bytes {
+    Bytes(MEMORY_BASE.0 + quota.min(KV_STORAGE_BYTES_MAX).0 * MEMORY_PER_BYTE)
+}
+
+/// The largest quota for a member with this much memory, and at least 1 MiB.
+#[must_use]
+pub fn kv_quota_within(memory: Bytes) -> Bytes {
+    Bytes(memory.0.saturating_sub(MEMORY_BASE.0) / MEMORY_PER_BYTE).max(Bytes::mebi(1))
+}
+
 pub(super) const DESCRIPTION: Description = Description {
     name: "kv",
     title: "Key-value store",

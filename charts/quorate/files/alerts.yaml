@@ -93,12 +93,14 @@ groups:
   # The Debian package has the groups above this line, and the chart has all but `quorate-machines`.
   # A member's name gives its group: boot-0 belongs to boot.
   # The condition Hibernated is present, true or not yet, only while a group should have no pods. It silences alerts.
+  # No critical alert fires for a group that has yet to serve, or is being deleted. QuorateNotReady reports one that never starts.
   - name: quorate-groups
     rules:
       - alert: QuorateNoLeader
         expr: >-
           max by (namespace, group) (label_replace(quorate_serving, "group", "$1", "member", "(.+)-[0-9]+")) == 0
           unless on (namespace, group) label_replace(quorate_resource_condition{condition="Hibernated"}, "group", "$1", "name", "(.+)")
+          unless on (namespace, group) label_replace(quorate_resource_lifecycle, "group", "$1", "name", "(.+)")
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -151,7 +153,10 @@ groups:
           description: The member's disk or network link cannot keep up with the group's write rate.
       # An edge cache is made for a link that fails, and has QuorateCacheDisconnected for that.
       - alert: QuorateAlarm
-        expr: quorate_alarm == 1 unless on (namespace, member) quorate_cache_connected == 0
+        expr: >-
+          label_replace(quorate_alarm, "name", "$1", "member", "(.+)-[0-9]+") == 1
+          unless on (namespace, member) quorate_cache_connected == 0
+          unless on (namespace, name) quorate_resource_lifecycle
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -264,9 +269,10 @@ groups:
     rules:
       - alert: QuorateUnavailable
         expr: >-
-          max by (namespace, kind, name) (quorate_resource_condition{condition="Available"}) == 0
+          (max by (namespace, kind, name) (quorate_resource_condition{condition="Available"}) == 0
           unless on (namespace, kind, name) quorate_resource_condition{condition="Hibernated"}
-          or max by (namespace, kind, name) (quorate_resource_health{health="down"})
+          or max by (namespace, kind, name) (quorate_resource_health{health="down"}))
+          unless on (namespace, kind, name) quorate_resource_lifecycle
         for: 30s
         labels: {severity: critical}
         annotations:

@@ -42,7 +42,7 @@ takes above 0, or `zero` if 0 is bad. A timeline's `states` are the text and the
 {{- $_ := merge $defaults (dict "color" (dict "mode" "fixed" "fixedColor" "gray") "mappings" $mappings) -}}
 {{- end -}}
 {{- $panels = append $panels (dict
-    "id" (add $index 1) "title" $panel.title "description" (default "" $panel.about)
+    "id" (add $index 1) "title" $panel.title "description" (required (printf "the panel %q needs `about`" $panel.title) $panel.about)
     "type" (eq $kind "timeline" | ternary "state-timeline" $kind) "datasource" $source
     "gridPos" (dict "x" $at.x "y" $at.y "w" $width "h" $height)
     "fieldConfig" (dict "defaults" $defaults "overrides" list) "targets" $targets) -}}
@@ -58,6 +58,7 @@ takes above 0, or `zero` if 0 is bad. A timeline's `states` are the text and the
     (dict "name" "datasource" "type" "datasource" "query" "prometheus")
     (merge (dict "name" "namespace" "query" `label_values({__name__=~"quorate_ready|quorate_resource_condition"}, namespace)` "allValue" ".+") $variable)
     (merge (dict "name" "group" "query" $groups "regex" `/group="([^"]+)"/` "allValue" ".+") $variable) -}}
-{{- dict "uid" .name "title" .is.title "description" .is.about "tags" (list "quorate") "schemaVersion" 39 "editable" true
+{{- $links := list (dict "type" "dashboards" "tags" (list "quorate") "includeVars" true "keepTime" true) -}}
+{{- dict "links" $links "uid" .name "title" .is.title "description" .is.about "tags" (list "quorate") "schemaVersion" 39 "editable" true
     "refresh" "30s" "time" (dict "from" "now-1h" "to" "now") "templating" (dict "list" $variables) "panels" $panels | toPrettyJson -}}
 {{- end -}}

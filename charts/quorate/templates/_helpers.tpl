@@ -103,7 +103,7 @@ yes
 - apiGroups: [quorate.dev]
   resources: [kvusers]
   verbs: [create]
-# Scheduled backups and their Jobs.
+# Scheduled backups, and the Jobs of backups and restores.
 - apiGroups: [quorate.dev]
   resources: [quoratebackups]
   verbs: [create, delete]
@@ -124,7 +124,7 @@ yes
 - apiGroups: [""]
   resources: [services]
   verbs: [get, list, watch, create, patch, delete]
-# A StatefulSet is deleted, and its pods kept, when volumes grow.
+# A StatefulSet is deleted, and its pods kept, when volumes change.
 - apiGroups: [apps]
   resources: [statefulsets]
   verbs: [get, list, watch, create, patch, delete]
@@ -146,10 +146,18 @@ yes
   verbs: [get, list, watch, create, update, patch, delete]
 - apiGroups: [""]
   resources: [pods]
-  verbs: [get, list, watch, delete]
+  verbs: [get, list, watch, patch, delete]
+# The progress of a restore's Job.
+- apiGroups: [""]
+  resources: [pods/log]
+  verbs: [get]
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
-  verbs: [get, patch, delete]
+  verbs: [get, list, create, patch, delete]
+# No alert fires for a group whose namespace is being deleted.
+- apiGroups: [""]
+  resources: [namespaces]
+  verbs: [get]
 # Tokens and certificates of groups. By default no `list`, so that the operator cannot discover other Secrets.
 - apiGroups: [""]
   resources: [secrets]

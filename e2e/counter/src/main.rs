@@ -119,9 +119,10 @@ impl Service for Counter {
 }
 
 fn main() -> ExitCode {
-    cli::main(Agent {
+    let agent = Agent {
         version: env!("CARGO_PKG_VERSION"),
         commit: "unknown",
         services: &[&Counter],
-    })
+    };
+    cli::main(agent, std::env::args_os().collect())
 }

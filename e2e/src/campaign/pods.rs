@@ -186,7 +186,7 @@ impl Stage for Pods<'_> {
         match fault {
             Fault::Typo => {
                 self.store
-                    .change(&json!({"scheduling": {"affinity": {"nodeAfinity": {}}}}))?;
+                    .change(&json!({"scheduling": {"affinity": {"nodeAffinity": {"nodeAfinity": {}}}}}))?;
                 self.store.await_reason("Stalled", "InvalidSpec", DEADLINE)?;
             }
             Fault::DeletedAdminToken => delete("store-token")?,

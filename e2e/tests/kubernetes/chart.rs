@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use e2e::kubernetes::{Cluster, Namespace, Release, Version, manifest};
+use e2e::kubernetes::{Cluster, DEADLINE, Namespace, Release, Version, manifest};
 use serde_json::{Value, json};
 
 /// An environment variable of the operator, as its Deployment has it.
@@ -44,7 +44,30 @@ fn chart_installs_is_tested_upgrades_and_rolls_back() {
     release.test().unwrap();
     release.upgrade(&["operator.logLevel=debug"]).unwrap();
     assert_eq!(variable(&space, "LOG_LEVEL").unwrap(), "debug");
+    // A later version has a further field, and a resource uses it.
+    let path = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/later";
+    let patch = json!([{"op": "add", "path": path, "value": {"type": "string"}}]).to_string();
+    cluster
+        .kubectl(&[
+            "patch",
+            "crd",
+            "kvclusters.quorate.dev",
+            "--type=json",
+            "-p",
+            &patch,
+        ])
+        .unwrap();
+    let later = manifest("KvCluster", "later", &json!({"hibernate": true, "later": "kept"}));
+    e2e::eventually("the API server knows the field", DEADLINE, || space.apply(&later)).unwrap();
+    assert!(
+        !release
+            .manifest()
+            .unwrap()
+            .contains("kind: CustomResourceDefinition")
+    );
+    release.upgrade(&["operator.logLevel=warn"]).unwrap();
     release.roll_back().unwrap();
+    assert_eq!(space.get("kvcluster", "later").unwrap()["spec"]["later"], "kept");
     assert_eq!(variable(&space, "LOG_LEVEL").unwrap(), "info");
 }
 

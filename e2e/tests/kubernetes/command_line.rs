@@ -1,8 +1,14 @@
-//! The agent's commands need no flags inside a pod.
+//! The agent's commands need no flags inside a pod, or through `kubectl quorate`.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use anyhow::ensure;
-use e2e::kubernetes::{ClusterTest, DEADLINE};
+use e2e::kubernetes::{ClusterTest, DEADLINE, KvCluster, manifest};
 use e2e::{Setup, eventually};
+use serde_json::json;
 
 #[test]
 fn commands_need_no_flags_in_a_pod_of_each_kind() -> anyhow::Result<()> {
@@ -44,7 +50,87 @@ fn commands_need_no_flags_in_a_pod_of_each_kind() -> anyhow::Result<()> {
                     Ok(())
                 })?;
             }
+            let here = tempfile::tempdir()?;
+            for (line, expected) in common
+                .iter()
+                .chain(own)
+                .filter(|(line, _)| !line.contains("assign"))
+            {
+                let line = format!(
+                    "{name} {}",
+                    line.replace("/var/lib/quorate/", "")
+                        .replace("ban 192.0.2.1", "ban 192.0.2.2")
+                        .replace("-2", "-0")
+                );
+                let mut plugin = space.plugin(&Vec::from_iter(line.split(' ')))?;
+                plugin.current_dir(&here);
+                let text = e2e::process::run(plugin, None)?;
+                ensure!(text.contains(expected), "{line}: {text}");
+            }
+            ensure!(
+                here.path().join("archive").exists(),
+                "the backup is not on this machine"
+            );
         }
         Ok(())
     })
+}
+
+#[test]
+fn plugin_reaches_a_closed_store_through_a_proxy() -> anyhow::Result<()> {
+    ClusterTest::shared("plugin").run(|space, _operator| {
+        let spec = json!({"access": "Closed", "replicas": 1});
+        KvCluster::apply(space, "store", &manifest("KvCluster", "store", &spec))?;
+        let annotations = &space.get("pod", "store-0")?["metadata"]["annotations"];
+        ensure!(annotations["kubectl.kubernetes.io/default-container"] == "agent");
+        let proxy = TcpListener::bind("127.0.0.1:0")?;
+        let (url, tunnels) = (
+            format!("http://{}", proxy.local_addr()?),
+            Arc::new(AtomicUsize::new(0)),
+        );
+        let counted = Arc::clone(&tunnels);
+        std::thread::spawn(move || {
+            for near in proxy.incoming().flatten() {
+                counted.fetch_add(1, Relaxed);
+                std::thread::spawn(move || connect(&near));
+            }
+        });
+        let run = |line: &str, no_proxy: &str| {
+            let mut plugin = space.plugin(&Vec::from_iter(line.split(' ')))?;
+            plugin.env("HTTPS_PROXY", &url).env("NO_PROXY", no_proxy);
+            e2e::process::run(plugin, None)
+        };
+        let server = space.kubectl(&["config", "view", "--minify", "-o", "jsonpath={..server}"])?;
+        let host = server
+            .trim_start_matches("https://")
+            .split(':')
+            .next()
+            .unwrap_or_default();
+        run("store kv set colour red", host)?;
+        ensure!(tunnels.load(Relaxed) == 0);
+        ensure!(run("store kv get colour", "example.invalid")?.contains("red") && tunnels.load(Relaxed) > 0);
+        Ok(())
+    })
+}
+
+/// Serves one `CONNECT` request (RFC 9110 §9.3.6).
+fn connect(mut near: &TcpStream) -> anyhow::Result<()> {
+    let head = Vec::from_iter(
+        BufReader::new(near)
+            .lines()
+            .map_while(Result::ok)
+            .take_while(|line| !line.is_empty()),
+    );
+    let target = head
+        .first()
+        .and_then(|line| line.split(' ').nth(1))
+        .unwrap_or_default();
+    let far = TcpStream::connect(target)?;
+    near.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
+    std::thread::scope(|threads| {
+        for (mut from, mut to) in [(near, &far), (&far, near)] {
+            threads.spawn(move || std::io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Write)));
+        }
+    });
+    Ok(())
 }

@@ -10,6 +10,7 @@ use std::process::Command;
 use anyhow::ensure;
 use e2e::adc_user::AdcIdentity;
 use e2e::data::random_bytes;
+use e2e::kubernetes::faults::slow_disk;
 use e2e::kubernetes::{
     AdcHub, ClientPod, ClusterTest, DEADLINE, KvCluster, Prometheus, TftpCluster, manifest, run,
 };
@@ -18,9 +19,10 @@ use e2e::program::source_root;
 use e2e::{AdcUser, eventually};
 use serde_json::{Value, json};
 
+use super::lab_archive::{create_secrets, in_bucket, start_s3};
+
 /// Panels that have data only during failures, or for features that this test does not use.
-const MAY_BE_EMPTY: [&str; 4] = [
-    "Backups",
+const MAY_BE_EMPTY: [&str; 3] = [
     "Transfers resumed after a failover",
     "Repairs of damaged data",
     "Network boot requests (ProxyDHCP)",
@@ -131,6 +133,34 @@ fn use_all(client: &ClientPod<'_>, kernel: &[u8], user: &mut AdcUser) -> anyhow:
     user.say("hello")
 }
 
+/// The slow store gets far fewer than 1 % of the requests, so a common percentile would hide it.
+fn expect_slow_store_beside_busy_one(
+    (prometheus, dashboard): (&Prometheus, &Value),
+    slow: &KvCluster<'_>,
+    client: &ClientPod<'_>,
+) -> anyhow::Result<()> {
+    let mut panels = dashboard["panels"].as_array().unwrap().iter();
+    let (query, _) = &queries(
+        panels
+            .find(|panel| panel["title"] == "Request latency (p99)")
+            .unwrap(),
+    )[0];
+    slow_disk(slow.space(), "slow-0", 2)?;
+    eventually("the slow store stands out", DEADLINE, || {
+        for url in ["http://slow:2390/v1/kv/a", "http://settings:2390/v1/kv/k[1-300]"] {
+            client.run(&["curl", "-sS", "-X", "PUT", "-d", "red", url])?;
+        }
+        let found = prometheus.query(query)?;
+        let [slow, busy] = ["slow", "settings"].map(|group| {
+            let own = found.iter().filter(|series| series["metric"]["group"] == group);
+            own.filter_map(|series| series["value"][1].as_str()?.parse().ok())
+                .fold(0.0, f64::max)
+        });
+        ensure!(busy > 0.0 && slow > 2.0 * busy, "{found:?}");
+        Ok(())
+    })
+}
+
 #[test]
 fn each_query_of_the_dashboards_finds_something() -> anyhow::Result<()> {
     ClusterTest::shared("dashboards").run(|space, operator| {
@@ -139,7 +169,15 @@ fn each_query_of_the_dashboards_finds_something() -> anyhow::Result<()> {
         let sources = json!([{"name": "menus", "type": "ConfigMap", "configMap": {"name": "menus"}}]);
         let spec = json!({"http": {}, "uploads": uploads, "sources": sources, "caches": [{"name": "far"}]});
         let boot = manifest("TftpCluster", "boot", &spec);
-        let settings = manifest("KvCluster", "settings", &json!({"replicas": 1}));
+        start_s3(space)?;
+        create_secrets(space);
+        let backup = json!({"archive": in_bucket(space, "backups"), "continuous": {}, "schedule": "@yearly"});
+        let settings = manifest("KvCluster", "settings", &json!({"replicas": 1, "backup": backup}));
+        let slow = KvCluster::apply(
+            space,
+            "slow",
+            &manifest("KvCluster", "slow", &json!({"replicas": 1})),
+        )?;
         let chat = manifest("AdcHub", "chat", &json!({"replicas": 1}));
         for manifest in [&boot, &settings, &chat] {
             space.apply(manifest)?;
@@ -160,6 +198,7 @@ fn each_query_of_the_dashboards_finds_something() -> anyhow::Result<()> {
             use_all(&client, &kernel, &mut user)
         })?;
         each_query_finds_something(&prometheus, &dashboards);
+        expect_slow_store_beside_busy_one((&prometheus, &dashboards["quorate-kv"]), &slow, &client)?;
 
         if let Some(into) = std::env::var_os("QUORATE_PICTURES") {
             for _ in 0..PICTURE_ROUNDS {

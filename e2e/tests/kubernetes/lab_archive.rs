@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 mod continuous;
+mod in_place;
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -54,7 +55,7 @@ pub(crate) fn s3_endpoint(space: &Namespace<'_>) -> String {
 }
 
 /// Creates the Secrets that [`in_bucket`] names.
-fn create_secrets(space: &Namespace<'_>) {
+pub(crate) fn create_secrets(space: &Namespace<'_>) {
     keep(
         space,
         "bucket",
@@ -64,7 +65,7 @@ fn create_secrets(space: &Namespace<'_>) {
 }
 
 /// An encrypted archive on the S3 server of the namespace `s3`.
-fn in_bucket(s3: &Namespace<'_>, bucket: &str) -> Value {
+pub(crate) fn in_bucket(s3: &Namespace<'_>, bucket: &str) -> Value {
     json!({
         "type": "S3", "encryptionSecretRef": {"name": "key"},
         "s3": {"bucket": bucket, "endpoint": s3_endpoint(s3), "secretRef": {"name": "bucket"}},

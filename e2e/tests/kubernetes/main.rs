@@ -32,6 +32,7 @@ mod lab_release;
 mod lab_web_identity;
 mod leader_slice;
 mod live_config;
+mod memory;
 mod network_policy;
 mod oversight;
 mod pod_monitor;

@@ -69,7 +69,7 @@ fn typo_in_a_spec_holds_back_neither_revocation_nor_backups_nor_repair() -> anyh
         await_status(&client, REMOVED, "200");
         space.await_condition("kvcluster", "saved", "BackedUp", DEADLINE)?;
 
-        saved.change(&json!({"scheduling": {"affinity": {"nodeAfinity": {}}}}))?;
+        saved.change(&json!({"scheduling": {"affinity": {"nodeAffinity": {"nodeAfinity": {}}}}}))?;
         let why = saved.await_reason("Stalled", "InvalidSpec", DEADLINE)?;
         assert!(why.contains("nodeAfinity"), "{why}");
         // The last valid spec must outlast the operator's memory.

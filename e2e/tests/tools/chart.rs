@@ -402,6 +402,24 @@ fn hibernating() -> Case {
     }
 }
 
+fn starting() -> Case {
+    changed(
+            "a new group that does not start",
+            &[
+                (condition("Available"), "0x200"),
+                (condition("Ready"), "0x200"),
+                (verdict("down"), "1x200"),
+                (of("quorate_serving", 0, ""), "0x200"),
+                (of("quorate_alarm", 0, ""), "1x200"),
+                (
+                    "quorate_resource_lifecycle{namespace=\"boot\", kind=\"TftpCluster\", name=\"net\", phase=\"starting\"}".to_owned(),
+                    "1x200",
+                ),
+            ],
+            &["QuorateNotReady"],
+        )
+}
+
 fn other_cases() -> Vec<Case> {
     vec![
         Case {
@@ -446,6 +464,7 @@ fn other_cases() -> Vec<Case> {
             &["QuorateNotReady"],
         ),
         hibernating(),
+        starting(),
         changed(
             "a version that does not start",
             &[(degraded("UpgradeFailed"), "1x200")],

@@ -199,8 +199,11 @@ async fn objects(client: &Client, kind: &Kind, seen: &mut Group, uid: Option<&st
             .map_or(0, |status| status.disruptions_allowed),
     });
     let claims = taken("persistentvolumeclaims", claims, &mut unseen).unwrap_or_default();
+    // A QuorateRestore keeps the claims of other sets.
+    let own = format!("{}{}-", seen.claim_prefix(), seen.name);
     seen.volumes = claims
         .iter()
+        .filter(|found| found.name_any().starts_with(&own))
         .map(|found| (found.name_any(), volume(found)))
         .collect();
     match service {

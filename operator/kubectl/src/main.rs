@@ -1,5 +1,6 @@
 //! `kubectl-quorate`, the `kubectl quorate` plugin: inspects, diagnoses and operates groups in Kubernetes.
 
+mod agent;
 mod backup;
 mod commands;
 mod doctor;
@@ -16,6 +17,7 @@ mod rotate_token;
 mod tree;
 mod view;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -30,6 +32,10 @@ use crate::view::Group;
 /// Inspect, diagnose and operate Quorate groups in Kubernetes.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl-quorate", bin_name = "kubectl quorate", version = env!("BUILD_VERSION"))]
+#[command(
+    after_help = "`kubectl quorate NAME COMMAND...` runs a command of quorate-agent against the group NAME, such as \
+                        `store kv get colour`\nor `boot files put kernel`. `kubectl quorate NAME --help` lists them."
+)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -130,6 +136,9 @@ enum Command {
         #[arg(long, required = true)]
         check: bool,
     },
+    /// A group's name, and a command of the agent.
+    #[command(external_subcommand)]
+    Agent(Vec<OsString>),
 }
 
 #[tokio::main]
@@ -177,6 +186,15 @@ async fn main() -> anyhow::Result<ExitCode> {
             print(&recover::recover(&client, &select(vec![args.name.clone()]), &args).await?);
         }
         Command::Replace { name, pod } => print(&recover::replace(&client, &select(vec![name]), &pod).await?),
+        Command::Agent(words) => {
+            let (name, command) = words.split_first().context("a group's name is missing")?;
+            return agent::run(
+                &client,
+                &select(vec![name.to_string_lossy().into_owned()]),
+                command,
+            )
+            .await;
+        }
         Command::Logs(args) => {
             let selection = select(vec![args.name.clone()]);
             logs::logs(&client, &selection, &args, &mut |line| print(line)).await?;

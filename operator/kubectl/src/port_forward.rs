@@ -13,8 +13,10 @@ use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::header::HOST;
 use hyper::{Request, Response};
+use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{Pod, Secret};
+use kube::api::Portforwarder;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
 use operator_api::MemberStatus;
@@ -56,6 +58,19 @@ impl ClusterArgs {
 
 fn client(mut config: Config) -> anyhow::Result<Client> {
     config.connect_timeout = Some(CONNECT_TIMEOUT);
+    // kube 5.0 compares `NO_PROXY` with the proxy's address instead of the API server's. A kubeconfig's `proxy-url` always applies.
+    let of_environment =
+        ["HTTPS_PROXY", "https_proxy"].map(|name| std::env::var_os(name)?.to_str()?.parse().ok());
+    if config.proxy_url.is_none() || of_environment.contains(&config.proxy_url) {
+        let intercept = Matcher::from_env().intercept(&config.cluster_url);
+        // Only kube's value has the user and the password.
+        config.proxy_url = intercept.map(|proxy| {
+            config
+                .proxy_url
+                .filter(|own| own.scheme().is_some())
+                .unwrap_or(proxy.uri().clone())
+        });
+    }
     Client::try_from(config).context("preparing requests to the API server")
 }
 
@@ -121,26 +136,47 @@ impl PortForward {
     async fn forward(&self, request: Request<RequestBody>) -> anyhow::Result<Response<Incoming>> {
         let pod = request.uri().host().context("the request names no pod")?;
         let port = self.admin_port(pod).await;
-        let mut ports = self.0.portforward(pod, &[port]).await.context(
-            "port forwarding to the pod failed (it needs the permission `create` on `pods/portforward`)",
-        )?;
-        let stream = ports
-            .take_stream(port)
-            .context("the port forward has no stream")?;
-        send_over(stream, ports, request).await
+        let (stream, forwarder) = open(&self.0, pod, port).await?;
+        send_over(stream, forwarder, request).await
     }
 
     /// The number of the pod's port `admin`, or the default if the user may not read the pod.
     async fn admin_port(&self, pod: &str) -> u16 {
-        let spec = self.0.get(pod).await.ok().and_then(|pod| pod.spec);
-        let containers = spec.into_iter().flat_map(|spec| spec.containers);
-        let agents = containers.filter(|container| container.name == "agent");
-        let mut ports = agents.flat_map(|container| container.ports.unwrap_or_default());
-        let admin = ports.find(|port| port.name.as_deref() == Some("admin"));
-        admin
-            .and_then(|port| port.container_port.try_into().ok())
+        let pod = self.0.get(pod).await.ok();
+        pod.and_then(|pod| container_port(&pod, "admin"))
             .unwrap_or(ADMIN_PORT)
     }
+}
+
+/// Opens a connection to a port of a pod. It lasts as long as the second result.
+pub(crate) async fn open(
+    pods: &Api<Pod>,
+    pod: &str,
+    port: u16,
+) -> anyhow::Result<(impl AsyncRead + AsyncWrite + Unpin + Send + use<>, Portforwarder)> {
+    let mut forwarder = pods.portforward(pod, &[port]).await.context(
+        "port forwarding to the pod failed (it needs the permission `create` on `pods/portforward`)",
+    )?;
+    let stream = forwarder
+        .take_stream(port)
+        .context("the port forward has no stream")?;
+    Ok((stream, forwarder))
+}
+
+/// The number of a named port of the agent, whatever sidecars the pod has.
+pub(crate) fn container_port(pod: &Pod, name: &str) -> Option<u16> {
+    let agent = pod
+        .spec
+        .as_ref()?
+        .containers
+        .iter()
+        .find(|container| container.name == "agent")?;
+    let port = agent
+        .ports
+        .iter()
+        .flatten()
+        .find(|port| port.name.as_deref() == Some(name))?;
+    port.container_port.try_into().ok()
 }
 
 /// Sends one request over `stream`, and keeps `owner` alive until the connection ends.

@@ -110,7 +110,7 @@ pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) 
     // new ones must not be deleted.
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &group.namespace);
     let pods: Api<Pod> = Api::namespaced(client.clone(), &group.namespace);
-    let claim = format!("data-{name}");
+    let claim = format!("{}{name}", group.claim_prefix());
     let claim = claims.get_opt(&claim).await.context("reading its volume claim")?;
     let pod = pods.get_opt(name).await.context("reading its pod")?;
     if let Some(node_id) = node_id {

@@ -198,6 +198,23 @@ impl Group {
         usize::try_from(replicas).unwrap_or(0)
     }
 
+    /// What the names of the members' volume claims begin with.
+    pub(crate) fn claim_prefix(&self) -> String {
+        format!(
+            "{}-",
+            self.status.volume_claim_prefix.as_deref().unwrap_or("data")
+        )
+    }
+
+    /// Whether a member is beyond the wanted ones, as during a scale-down.
+    pub(crate) fn is_surplus(&self, name: &str) -> bool {
+        let ordinal = name
+            .rsplit('-')
+            .next()
+            .and_then(|digits| digits.parse::<usize>().ok());
+        ordinal.is_some_and(|ordinal| ordinal >= self.wanted())
+    }
+
     /// Names of all members that have a pod, responded, or are listed in the status, sorted by ordinal.
     pub(crate) fn names(&self) -> Vec<String> {
         let reported = self.status.members.iter().map(|member| member.name.clone());

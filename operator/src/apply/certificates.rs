@@ -37,22 +37,23 @@ pub(crate) async fn read(client: &Client, group: &Validated) -> Result<StoredCer
 }
 
 /// Issues or renews the certificate of a store's client ports, if that is due. Returns the CA bundle for clients.
+///
+/// The second result says whether it has replaced a certificate that pods may have mounted.
 pub(crate) async fn renew_server(
     client: &Client,
     group: &Validated,
-    further: &[String],
+    hosts: &[String],
     now: i64,
-) -> Result<String, Apply> {
+) -> Result<(String, bool), Apply> {
     let ca = kept_secret(client, group, &group.names.server_ca_secret()).await?;
     let kept = stored(
         ca,
         own_secret(client, group, &server_tls_secret(&group.names.resource)).await?,
     );
-    let hosts = server::hosts(group, further);
     let next = server::next(
         &group.names.resource,
         (kept.ca.as_ref(), kept.members.as_ref()),
-        &hosts,
+        hosts,
         now,
     );
     let (ca, certificate) = next.map_err(Apply::Certificates)?;
@@ -63,7 +64,8 @@ pub(crate) async fn renew_server(
     if kept.members.as_ref() != Some(&certificate) {
         write(client, group, &tls_secret, kept.members_version.as_deref()).await?;
     }
-    Ok(certificate.ca_bundle)
+    let is_reissued = kept.members.is_some_and(|former| former != certificate);
+    Ok((certificate.ca_bundle, is_reissued))
 }
 
 /// Reads the Secrets of a CA and of its certificate. A missing entry reads as an empty string.

@@ -1,75 +1,95 @@
-//! Expands volumes: first the claims, then the StatefulSet's claim template. Does I/O.
+//! Changes the volumes: first the claims, then the StatefulSet's claim template. Does I/O.
 //!
 //! The claim template is immutable, so the operator deletes the StatefulSet without its pods and recreates it. The new
 //! StatefulSet adopts the running pods: nothing restarts, and the revisions stay the same.
 
-use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::apps::v1 as apps;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::Client;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions, PropagationPolicy};
-use operator_api::resources::Quantity;
-use serde_json::json;
+use kube::{Client, ResourceExt as _};
+use serde_json::{Value, json};
 
 use super::{Apply, is_gone};
-use crate::names::MANAGER;
-use crate::validate::Validated;
+use crate::names::{MANAGER, OUTDATED_ANNOTATION};
+use crate::observe;
+use crate::plan::StatefulSet;
+use crate::plan::volumes::{Fate, fate};
+use crate::validate::{Storage, Validated};
 
-/// Expands the claims, then deletes the StatefulSet but not its pods. The next reconcile recreates it with the larger
-/// template.
-pub(super) async fn grow(
+/// Expands or marks the claims, then deletes the StatefulSet but not its pods. The next reconcile recreates it.
+pub(super) async fn change(client: &Client, group: &Validated, found: &StatefulSet) -> Result<(), Apply> {
+    let Storage::Persistent { size, .. } = &group.storage else {
+        return Ok(());
+    };
+    let api = Api::namespaced(client.clone(), &group.names.namespace);
+    for ordinal in 0..found.replicas {
+        let name = group.names.volume_claim(ordinal);
+        let claim = api
+            .get_opt(&name)
+            .await
+            .map_err(Apply::of(format!("reading the volume claim {name}")))?;
+        // A claim that does not exist yet will be made from the new template.
+        let Some(claim) = claim else { continue };
+        let fate = fate(group, found, ordinal, &observe::volume(&claim));
+        let mark = (fate == Fate::Outdated).then_some("true");
+        let mut changes = json!({"metadata": {"annotations": {OUTDATED_ANNOTATION: mark}}});
+        if fate == Fate::Grows {
+            changes["spec"] = json!({"resources": {"requests": {"storage": size}}});
+        }
+        match patch(&api, &name, &changes).await {
+            Err(kube::Error::Api(status)) if fate == Fate::Grows && matches!(status.code, 403 | 422) => {
+                return Err(Apply::CannotGrow {
+                    claim: name,
+                    size: size.0.clone(),
+                    why: status.message.clone(),
+                });
+            }
+            patched => patched.map_err(Apply::of(format!("changing the volume claim {name}")))?,
+        }
+    }
+    delete_stateful_set(client, group, &found.uid, PropagationPolicy::Orphan).await
+}
+
+pub(super) async fn delete_stateful_set(
     client: &Client,
     group: &Validated,
-    pods: i32,
-    (stateful_set_uid, size): (&str, &str),
+    uid: &str,
+    policy: PropagationPolicy,
 ) -> Result<(), Apply> {
-    for ordinal in 0..pods {
-        let name = group.names.volume_claim(ordinal);
-        grow_claim(client, group, &name, size).await?;
-    }
-    let api: Api<StatefulSet> = Api::namespaced(client.clone(), &group.names.namespace);
+    let api: Api<apps::StatefulSet> = Api::namespaced(client.clone(), &group.names.namespace);
     let params = DeleteParams {
-        propagation_policy: Some(PropagationPolicy::Orphan),
+        propagation_policy: Some(policy),
         preconditions: Some(Preconditions {
-            uid: Some(stateful_set_uid.to_owned()),
+            uid: Some(uid.to_owned()),
             ..Preconditions::default()
         }),
         ..DeleteParams::default()
     };
     let name = group.names.stateful_set();
     is_gone(api.delete(&name, &params).await, || {
-        format!("deleting the StatefulSet {name} to recreate it with larger volumes")
+        format!("deleting the StatefulSet {name} to recreate it for other volumes")
     })
 }
 
-async fn grow_claim(client: &Client, group: &Validated, name: &str, size: &str) -> Result<(), Apply> {
-    let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &group.names.namespace);
-    let found = api.get_opt(name).await.map_err(|source| Apply::Api {
-        what: format!("reading the volume claim {name}"),
-        source,
-    })?;
-    // A claim that does not exist yet will get its size from the new template.
-    let Some(found) = found else { return Ok(()) };
-    let requests = found.spec.and_then(|spec| spec.resources?.requests);
-    let asked = requests.and_then(|requests| requests.get("storage").cloned());
-    let bytes = |text: &str| Quantity(text.to_owned()).bytes();
-    if asked.is_some_and(|asked| bytes(&asked.0) >= bytes(size)) {
-        return Ok(());
-    }
-    let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
+/// Replaces a claim's owners. Fails with a conflict if it has changed since it was read.
+pub(crate) async fn give(
+    api: &Api<PersistentVolumeClaim>,
+    claim: &PersistentVolumeClaim,
+    owner: Option<OwnerReference>,
+) -> Result<(), Apply> {
+    let (name, owners) = (claim.name_any(), Vec::from_iter(owner));
+    let changes =
+        json!({"metadata": {"resourceVersion": claim.resource_version(), "ownerReferences": owners}});
+    patch(api, &name, &changes).await.map_err(Apply::of(format!(
+        "changing the owner of the volume claim {name}"
+    )))
+}
+
+async fn patch(api: &Api<PersistentVolumeClaim>, name: &str, changes: &Value) -> kube::Result<()> {
     let params = PatchParams {
         field_manager: Some(MANAGER.to_owned()),
         ..PatchParams::default()
     };
-    match api.patch(name, &params, &Patch::Merge(&patch)).await {
-        Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 422) => Err(Apply::CannotGrow {
-            claim: name.to_owned(),
-            size: size.to_owned(),
-            why: status.message.clone(),
-        }),
-        Err(source) => Err(Apply::Api {
-            what: format!("growing the volume claim {name}"),
-            source,
-        }),
-    }
+    api.patch(name, &params, &Patch::Merge(changes)).await.map(drop)
 }

@@ -53,20 +53,13 @@ pub(crate) fn backup_job(
     backup: &QuorateBackup,
     prunes: bool,
 ) -> Job {
-    let mut pod_metadata = ObjectMeta {
-        labels: Some(group.names.backup_labels()),
-        annotations: Some(group.pod.annotations.clone()),
-        ..ObjectMeta::default()
-    };
-    add(pod_metadata.labels.get_or_insert_default(), &group.pod.labels);
-    inherit(group, &mut pod_metadata);
     let job = JobSpec {
         backoff_limit: Some(RETRIES_MAX),
         active_deadline_seconds: Some(SECONDS_MAX),
         ttl_seconds_after_finished: Some(FAILED_TTL_SECONDS),
         pod_failure_policy: backup.spec.trial.then(trial_is_not_retried),
         template: PodTemplateSpec {
-            metadata: Some(pod_metadata),
+            metadata: Some(pod_metadata(group)),
             spec: Some(pod(group, spec, backup, prunes)),
         },
         ..JobSpec::default()
@@ -88,7 +81,18 @@ pub(crate) fn backup_job(
     }
 }
 
-fn inherit(group: &Validated, metadata: &mut ObjectMeta) {
+pub(super) fn pod_metadata(group: &Validated) -> ObjectMeta {
+    let mut metadata = ObjectMeta {
+        labels: Some(group.names.backup_labels()),
+        annotations: Some(group.pod.annotations.clone()),
+        ..ObjectMeta::default()
+    };
+    add(metadata.labels.get_or_insert_default(), &group.pod.labels);
+    inherit(group, &mut metadata);
+    metadata
+}
+
+pub(super) fn inherit(group: &Validated, metadata: &mut ObjectMeta) {
     add(metadata.labels.get_or_insert_default(), &group.metadata.labels);
     add(
         metadata.annotations.get_or_insert_default(),
@@ -123,7 +127,6 @@ fn trial_is_not_retried() -> PodFailurePolicy {
 }
 
 fn pod(group: &Validated, spec: &BackupOptions, backup: &QuorateBackup, prunes: bool) -> PodSpec {
-    let shape = &group.pod;
     let place = archive::config(&spec.archive, &group.names);
     let mut arguments = backup_arguments(group, spec, backup, &place);
     if prunes {
@@ -155,6 +158,15 @@ fn pod(group: &Validated, spec: &BackupOptions, backup: &QuorateBackup, prunes: 
         (None, takes)
     };
     PodSpec {
+        init_containers: before,
+        ..job_pod(group, spec, last)
+    }
+}
+
+/// The pod of a Job that reaches the group's archive.
+pub(super) fn job_pod(group: &Validated, spec: &BackupOptions, container: Container) -> PodSpec {
+    let shape = &group.pod;
+    PodSpec {
         restart_policy: Some("Never".to_owned()),
         // Use the group's service account, which admission rules and cloud workload identities may require. The pod
         // gets no token for the API server.
@@ -167,8 +179,7 @@ fn pod(group: &Validated, spec: &BackupOptions, backup: &QuorateBackup, prunes: 
         priority_class_name: shape.priority_class_name.clone(),
         scheduler_name: shape.scheduler_name.clone(),
         security_context: Some(shape.security_context.clone()),
-        init_containers: before,
-        containers: vec![last],
+        containers: vec![container],
         volumes: Some(volumes(group, spec)),
         ..PodSpec::default()
     }
@@ -215,7 +226,7 @@ fn backup_arguments(
 }
 
 /// Command-line options that select the archive.
-fn archive_options(place: &ArchiveConfig) -> impl Iterator<Item = String> {
+pub(super) fn archive_options(place: &ArchiveConfig) -> impl Iterator<Item = String> {
     let path = |option: &str, path: &Option<std::path::PathBuf>| {
         let path = path.as_ref();
         path.map(|path| format!("--{option}={}", path.display()))
@@ -234,7 +245,12 @@ fn archive_options(place: &ArchiveConfig) -> impl Iterator<Item = String> {
     options.into_iter().flatten()
 }
 
-fn container(group: &Validated, spec: &BackupOptions, name: &str, arguments: Vec<String>) -> Container {
+pub(super) fn container(
+    group: &Validated,
+    spec: &BackupOptions,
+    name: &str,
+    arguments: Vec<String>,
+) -> Container {
     let mount = |volume: &str, path: &str, is_read_only: bool| VolumeMount {
         name: volume.to_owned(),
         mount_path: path.to_owned(),
@@ -302,7 +318,7 @@ fn volumes(group: &Validated, spec: &BackupOptions) -> Vec<Volume> {
 const RETRIES_MAX: i32 = 2;
 
 /// Deadline of a backup, in seconds. The first backup of a large TFTP group copies every file.
-const SECONDS_MAX: i64 = 6 * 3600;
+pub(super) const SECONDS_MAX: i64 = 6 * 3600;
 
 /// TTL of a failed Job, which is kept for its logs. The operator deletes successful Jobs once it has read their report.
 const FAILED_TTL_SECONDS: i32 = 24 * 3600;

@@ -13,9 +13,11 @@ use crate::plan::kv_users::{Credentials, token_name};
 use crate::validate::Validated;
 
 /// All keys that the Secret may have.
-pub(crate) const KEYS: [&str; 7] = [ENDPOINTS, USER, PASSWORD, CA_FILE, CA, TOKEN, PREVIOUS];
+pub(crate) const KEYS: [&str; 8] = [ENDPOINTS, EXTERNAL, USER, PASSWORD, CA_FILE, CA, TOKEN, PREVIOUS];
 
 const ENDPOINTS: &str = "ETCDCTL_ENDPOINTS";
+/// The same for clients outside the cluster.
+const EXTERNAL: &str = "external-endpoints";
 const USER: &str = "ETCDCTL_USER";
 const PASSWORD: &str = "ETCDCTL_PASSWORD";
 const CA_FILE: &str = "ETCDCTL_CACERT";
@@ -43,10 +45,16 @@ pub(crate) fn default(group: &Validated) -> KvUser {
     serde_json::from_value(user).expect("these fields are a KvUser")
 }
 
-/// The Secret of a user, for a store at `url` whose certificate is signed by `ca`.
-pub(crate) fn secret(user: &KvUser, credentials: &Credentials, url: &str, ca: Option<&str>) -> Secret {
+/// The Secret of a user, for a store at these inner and outer URLs whose certificate is signed by `ca`.
+pub(crate) fn secret(
+    user: &KvUser,
+    credentials: &Credentials,
+    [url, external]: &[String; 2],
+    ca: Option<&str>,
+) -> Secret {
     let entries = [
-        (ENDPOINTS, Some(url.to_owned())),
+        (ENDPOINTS, Some(url.clone())),
+        (EXTERNAL, Some(external.clone()).filter(|urls| !urls.is_empty())),
         (USER, Some(token_name(&user.name_any()))),
         (PASSWORD, Some(credentials.password.clone())),
         (CA_FILE, ca.map(|_| format!("{}/{CA}", user.spec.mount_path))),

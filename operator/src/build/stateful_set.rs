@@ -24,7 +24,7 @@ use operator_api::resources::WhenUnsatisfiable;
 
 use super::{BuildInputs, add, metadata};
 use crate::names::{
-    CERTIFICATES_ANNOTATION, CONFIG_ANNOTATION, CONFIG_DIR, CONFIG_KEY, DATA_CLAIM, DATA_DIR,
+    AGENT_CONTAINER, CERTIFICATES_ANNOTATION, CONFIG_ANNOTATION, CONFIG_DIR, CONFIG_KEY, DATA_DIR,
     FLEET_ANNOTATION, GENERATION_ANNOTATION, LIVE_CONFIG_ANNOTATION, PEER_TLS_DIR, PEER_TLS_VOLUME,
     PODS_CERTIFICATES_ANNOTATION, SECRET_MODE, SERVICE_ACCOUNT_DIR, TEMPLATES_ANNOTATION, TOKEN_DIR,
 };
@@ -96,7 +96,7 @@ fn template(group: &Validated, certificates: Option<String>) -> PodTemplateSpec 
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(pod_labels(group)),
-            annotations: pod_annotations(group, certificates),
+            annotations: Some(pod_annotations(group, certificates)),
             ..ObjectMeta::default()
         }),
         spec: Some(pod(group)),
@@ -110,10 +110,13 @@ fn pod_labels(group: &Validated) -> BTreeMap<String, String> {
     all
 }
 
-fn pod_annotations(group: &Validated, certificates: Option<String>) -> Option<BTreeMap<String, String>> {
+fn pod_annotations(group: &Validated, certificates: Option<String>) -> BTreeMap<String, String> {
     let mut all = group.pod.annotations.clone();
+    // Otherwise `kubectl exec` and `kubectl logs` would take a sidecar that is injected first.
+    all.entry("kubectl.kubernetes.io/default-container".to_owned())
+        .or_insert_with(|| AGENT_CONTAINER.to_owned());
     all.extend(annotations([(CERTIFICATES_ANNOTATION, certificates)]).unwrap_or_default());
-    (!all.is_empty()).then_some(all)
+    all
 }
 
 /// Builds an annotation map from the entries that have a value; `None` if no entry has one.
@@ -127,7 +130,7 @@ fn annotations<const N: usize>(all: [(&str, Option<String>); N]) -> Option<BTree
 
 /// The volume claim template and its retention policy. The policy keeps all claims when the StatefulSet is scaled or
 /// deleted, because the operator decides when to delete them (`plan/claims.rs`).
-fn claims(
+pub(super) fn claims(
     group: &Validated,
     inputs: &BuildInputs,
 ) -> (
@@ -137,13 +140,16 @@ fn claims(
     let Storage::Persistent { size, class, .. } = &group.storage else {
         return (None, None);
     };
-    let size = inputs.volume_size.as_ref().unwrap_or(size);
+    let (size, class) = inputs
+        .volume_size
+        .as_ref()
+        .map_or((size, class), |size| (size, &inputs.volume_class));
     let given = inputs.claim_metadata.as_ref().unwrap_or(&group.claim_metadata);
     let mut labels = group.names.selector();
     add(&mut labels, &given.labels);
     let claim = PersistentVolumeClaim {
         metadata: ObjectMeta {
-            name: Some(DATA_CLAIM.to_owned()),
+            name: Some(group.names.claim_template.clone()),
             labels: Some(labels),
             annotations: (!given.annotations.is_empty()).then(|| given.annotations.clone()),
             ..ObjectMeta::default()
@@ -249,7 +255,7 @@ fn container(group: &Validated) -> Container {
         })
     });
     Container {
-        name: "agent".to_owned(),
+        name: AGENT_CONTAINER.to_owned(),
         image: Some(shape.image.clone()),
         image_pull_policy: shape.image_pull_policy.map(str::to_owned),
         args: Some(vec![
@@ -338,7 +344,7 @@ fn mounts(group: &Validated) -> Vec<VolumeMount> {
         ..VolumeMount::default()
     };
     let mut mounts = vec![
-        mount(DATA_CLAIM, DATA_DIR, true),
+        mount(&group.names.claim_template, DATA_DIR, true),
         mount("config", CONFIG_DIR, false),
         mount("token", TOKEN_DIR, false),
     ];
@@ -388,7 +394,7 @@ fn volumes(group: &Validated) -> Vec<Volume> {
     volumes.extend(group.pod.volumes.iter().cloned());
     if let Storage::Ephemeral { size } = &group.storage {
         volumes.push(Volume {
-            name: DATA_CLAIM.to_owned(),
+            name: group.names.claim_template.clone(),
             empty_dir: Some(EmptyDirVolumeSource {
                 size_limit: Some(size.clone()),
                 ..EmptyDirVolumeSource::default()

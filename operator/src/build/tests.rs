@@ -764,7 +764,7 @@ fn pods_that_a_former_operator_annotated_are_not_replaced() {
     let children = children(&service(serde_json::json!({})), &inputs);
     let set = child(&children, "StatefulSet", "boot");
     let pods = &set["spec"]["template"]["metadata"]["annotations"];
-    assert_eq!(*pods, serde_json::json!({"quorate.dev/certificates": "a"}));
+    assert_eq!(pods["quorate.dev/certificates"], "a");
     // The next reconcile finds the annotation on the StatefulSet.
     assert_eq!(
         set["metadata"]["annotations"]["quorate.dev/pods-certificates"],

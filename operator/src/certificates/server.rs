@@ -8,19 +8,6 @@ use rcgen::ExtendedKeyUsagePurpose;
 use super::rotation::{RENEW_AFTER, ca_validity, members_validity, trusted};
 use super::{issue, named_ca};
 use crate::build::{Ca, PeerCertificates};
-use crate::validate::Validated;
-
-/// The DNS names and IP addresses at which clients reach the members and the edge caches.
-pub(crate) fn hosts(group: &Validated, further: &[String]) -> Vec<String> {
-    let own = group.sets().flat_map(|set| set.names.client_hosts());
-    let addresses = group.agent.leader_addresses().map(|address| address.to_string());
-    // For a port forward, and for commands in a pod.
-    let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
-    own.chain(addresses)
-        .chain(local)
-        .chain(further.iter().cloned())
-        .collect()
-}
 
 /// The CA and the certificate that a store should have at `now`, in Unix seconds. Usually these are the ones it has.
 pub(crate) fn next(

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::Resource;
 use kube::runtime::events::Event;
 use operator_api::ServiceKind;
-use operator_api::membership::Initialization;
+use operator_api::membership::{Initialization, Step};
 use operator_api::resources::{GroupStatus, ResourceStatus};
 use serde_json::json;
 use tokio::time::Instant;
@@ -20,11 +20,14 @@ mod placement;
 mod preflight;
 mod recoverable;
 mod report;
+mod restore;
 mod rollout;
+mod volumes;
 
 use super::Context;
 use super::fleet::Turn;
 use crate::accepted::{InForce, in_force};
+use crate::addresses::Addresses;
 use crate::apply::{self, ActionExecutor, Apply};
 use crate::build::{self, BuildInputs};
 use crate::decoded::Decoded;
@@ -52,10 +55,7 @@ pub(super) async fn reconcile<K: Group>(
     let refusal = preflight::refusal(watched, context, memory).await;
     let copy = &mut memory.accepted;
     let spec = in_force(&shared.client, &shared.settings, watched, refusal, copy).await;
-    let spec = spec.map_err(|source| Apply::Api {
-        what: "reading the last valid spec".to_owned(),
-        source,
-    })?;
+    let spec = spec.map_err(Apply::of("reading the last valid spec"))?;
     let InForce {
         resource,
         mut group,
@@ -69,8 +69,8 @@ pub(super) async fn reconcile<K: Group>(
         }
     };
     let (mut secret, has_old_volumes) =
-        match preflight::run(watched, context, memory, &group, &resource.stored_files()).await? {
-            Preflight::Passed(secret, has_old_volumes) => (secret, has_old_volumes),
+        match preflight::run(watched, context, memory, &mut group, &resource.stored_files()).await? {
+            Preflight::Passed(secret, has_old_volumes) => (*secret, has_old_volumes),
             Preflight::Blocked(again_after) => return Ok(again_after),
         };
     let former = report::former(watched, memory);
@@ -81,19 +81,15 @@ pub(super) async fn reconcile<K: Group>(
             publish(context, watched, &events::warning("FieldMissing", loss)).await;
         }
     }
-    let (initialization, offer) = (secret.initialization.clone(), memory.offer.clone());
-    let mut observed =
-        observe::observe(&group, &context.stores, &shared.members, initialization, offer).await;
+    let mut observed = observe_group(watched, context, memory, (&group, &secret)).await?;
     observed.has_old_volumes = has_old_volumes;
-    observed.may_install = awaits_withdrawal(watched, context, memory, &group, &observed).await;
-    shared.cluster.add_zones(&group, &mut observed);
-    preflight::notice_refusal(context, memory, &group, &mut observed).await;
-    preflight::notice_deleted_claims(context, memory, &group, &mut observed).await;
-    preflight::notice_missing_volumes(context, &group, &mut observed).await;
     live_config::keep_web_port(&shared.client, &mut group, &observed).await?;
     let reported = former.as_ref().map(|former| &former.group);
     let (group, plan, turn) = decide(context, group, &observed, reported);
+    let balancer = report::balancer(context, &group, memory).await;
     let mut work = GroupReconciler {
+        addresses: Addresses::of(&group, balancer.as_deref().unwrap_or_default()),
+        lacks_balancer: balancer.is_some_and(|hosts| hosts.is_empty()),
         resource: &resource,
         context,
         group: &group,
@@ -114,9 +110,32 @@ pub(super) async fn reconcile<K: Group>(
         work.place(memory).await;
         work.apply(memory, &mut secret).await
     };
+    if work.plan.action != plan::Action::Nothing {
+        memory.claims_read = None;
+    }
+    let restored = work.restore(memory, &mut secret, outcome.as_ref().err()).await;
+    let outcome = outcome.and_then(|delay| Ok(delay.min(restored?)));
     work.plan
         .wait_for_certificates(certificates::waits_for(&group, memory));
     work.conclude(watched, memory, secret, outcome).await
+}
+
+/// Observes the group, and finds out what the watches do not say.
+async fn observe_group<K: Group>(
+    watched: &Decoded<K>,
+    context: &Context,
+    memory: &mut ResourceState,
+    (group, secret): (&Validated, &GroupSecret),
+) -> Result<Observed, Apply> {
+    let (shared, offer) = (&context.shared, memory.offer.clone());
+    let mut observed = observe::observe(group, &context.stores, &shared.members, secret, offer).await;
+    observed.may_install = awaits_withdrawal(watched, context, memory, group, &observed).await;
+    shared.cluster.add_zones(group, &mut observed);
+    preflight::notice_refusal(context, memory, group, &mut observed).await;
+    volumes::observe(context, memory, group, &mut observed).await?;
+    observed.is_being_deleted = preflight::is_being_deleted(context, group, &observed).await;
+    preflight::notice_missing_volumes(context, group, &mut observed).await;
+    Ok(observed)
 }
 
 /// Plans the reconcile. Returns the group as it is to be applied now, the plan, and whether the StatefulSets must wait.
@@ -175,6 +194,9 @@ struct GroupReconciler<'a, K> {
     context: &'a Context,
     group: &'a Validated,
     observed: &'a Observed,
+    addresses: Addresses,
+    /// Whether the client Service is a `LoadBalancer` without an address.
+    lacks_balancer: bool,
     plan: Plan,
     turn: Turn,
     /// Why `resource` has an earlier spec than the one in the cluster.
@@ -199,6 +221,12 @@ impl<K: Group> GroupReconciler<'_, K> {
         let would_start = objects.is_ok() && !matches!(configured, Err(Apply::MissingFile { .. }));
         let outcome = objects.and(configured).and(slices_again);
         if !would_start && matches!(self.plan.action, plan::Action::Replace { .. }) {
+            return outcome;
+        }
+        if let (Some(switch), plan::Action::Membership(Step::Initialize { .. })) =
+            (&secret.volumes.switch, &self.plan.action)
+            && !self.has_backup(switch).await?
+        {
             return outcome;
         }
         let mut executor = ActionExecutor {
@@ -237,6 +265,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         }
         self.renew_server_certificate(memory).await?;
         let mut inputs = self.inputs(self.plan.pods, self.observed.stateful_set.as_ref());
+        inputs.skips_stateful_set |= plan::restore::is_vacating(self.group, self.observed);
         if let Turn::Apply(mark) = &self.turn {
             inputs.fleet = mark.clone();
         }
@@ -315,6 +344,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             volume_size: standing
                 .and_then(|standing| standing.volume_size.as_ref())
                 .map(|size| Quantity(size.0.clone())),
+            volume_class: standing.and_then(|standing| standing.volume_class.clone()),
             claim_metadata: standing.and_then(|standing| standing.claim_metadata.clone()),
             pods_certificates: standing.and_then(|standing| standing.pods_certificates.clone()),
             fleet: Mark::default(),
@@ -339,6 +369,9 @@ impl<K: Group> GroupReconciler<'_, K> {
                 memory.slices.remove(&family);
                 if self.plan.is_hibernation() && self.observed.pods.is_empty() {
                     apply::empty_slice(client, self.group, found).await?;
+                } else if self.is_restored_group_starting() && build::routed_pod(&found).is_some() {
+                    // Its epoch is the former group's, and would keep the new leader from writing it.
+                    apply::delete_slice(client, self.group, &found).await?;
                 }
                 continue;
             };

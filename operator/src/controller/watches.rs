@@ -235,10 +235,11 @@ fn trim_pod_status(status: &mut core::PodStatus) {
     let mut waiting: Vec<_> = containers
         .into_iter()
         .filter(|container| {
-            container
+            let waits = container
                 .state
                 .as_ref()
-                .is_some_and(|state| state.waiting.is_some())
+                .is_some_and(|state| state.waiting.is_some());
+            waits || crate::observe::out_of_memory(container).is_some()
         })
         .map(|container| core::ContainerStatus {
             state: container.state,

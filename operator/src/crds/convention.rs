@@ -52,9 +52,7 @@ fn walk(schema: &mut Value, path: &str, service: Option<ServiceKind>) {
     };
     // An `Option` field may be omitted, but may not be null. Server-side apply then never has to own a null field.
     object.remove("nullable");
-    if object.get("default").is_some_and(Value::is_null) {
-        object.remove("default");
-    }
+    object.retain(|_, value| !value.is_null());
     // The API server knows `int32` and `int64` only.
     if let Some(format) = object.get_mut("format")
         && let Some("uint8" | "uint16" | "uint32" | "int8" | "int16") = format.as_str()

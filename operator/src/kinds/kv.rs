@@ -6,7 +6,7 @@ use std::path::Path;
 use k8s_openapi::api::core::v1::{ConfigMapVolumeSource, Volume};
 use kube::ResourceExt as _;
 use operator_api::ServiceKind;
-use operator_api::config::{CacheLimits, KvSettings, ServiceSettings};
+use operator_api::config::{CacheLimits, KvSettings, ServiceSettings, kv_memory_for};
 use operator_api::resources::{
     CommonSpec, KvCluster, KvClusterAccess, LocalName, ResourceStatus, RestoreSpec, RestoreType, SecretKeyRef,
 };
@@ -63,6 +63,10 @@ impl Group for KvCluster {
             KvClusterAccess::Closed
         };
         self.spec.access.get_or_insert(default);
+    }
+
+    fn memory_needed(&self) -> Option<operator_api::Bytes> {
+        Some(kv_memory_for(self.spec.limits.storage_bytes_max))
     }
 
     fn has_default_user(&self) -> bool {

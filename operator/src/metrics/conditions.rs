@@ -4,8 +4,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use kube::ResourceExt;
 use kube::runtime::reflector::Store;
+use kube::{Resource as _, ResourceExt};
 use operator_api::resources::GroupStatus;
 use parking_lot::Mutex;
 use prometheus::core::Collector;
@@ -14,6 +14,7 @@ use prometheus::{IntGaugeVec, Opts};
 
 use crate::decoded::Decoded;
 use crate::kinds::Group;
+use crate::status::{DELETING, STARTING};
 
 /// Writes the conditions of one kind's resources into the gauges.
 type GaugeWriter = Box<dyn Fn(&Gauges) + Send + Sync>;
@@ -25,6 +26,8 @@ struct Gauges {
     degraded: IntGaugeVec,
     /// One series per resource that does not hibernate, labelled with its verdict.
     health: IntGaugeVec,
+    /// One series per resource that has yet to serve, or is being deleted.
+    lifecycle: IntGaugeVec,
     /// Counts, because a group may have thousands of devices.
     records: IntGaugeVec,
 }
@@ -50,6 +53,11 @@ impl Gauges {
                 "quorate_resource_degraded",
                 "1 for each degraded custom resource, labelled with the reason. Absent for other resources.",
                 "reason",
+            ),
+            lifecycle: gauges(
+                "quorate_resource_lifecycle",
+                "1 for each group that has yet to serve (starting), or is being deleted (deleting). Absent for others.",
+                "phase",
             ),
             health: gauges(
                 "quorate_resource_health",
@@ -85,11 +93,15 @@ impl Conditions {
                     &*K::kind(&()),
                     &resource.name_any(),
                 ];
-                note(
-                    gauges,
-                    about,
-                    resource.reported().as_ref().map(|status| &status.group),
-                );
+                let reported = resource.reported();
+                let status = reported.as_ref().map(|status| &status.group);
+                note(gauges, about, status);
+                if let Some(phase) = phase(status, resource.meta().deletion_timestamp.is_some()) {
+                    gauges
+                        .lifecycle
+                        .with_label_values(&[about[0], about[1], about[2], phase])
+                        .set(1);
+                }
             }
         };
         self.0.lock().push(Box::new(write_gauges));
@@ -117,11 +129,28 @@ impl Conditions {
         for write_gauges in self.0.lock().iter() {
             write_gauges(&gauges);
         }
-        [gauges.conditions, gauges.degraded, gauges.health, gauges.records]
-            .iter()
-            .flat_map(Collector::collect)
-            .filter(|family| !family.get_metric().is_empty())
-            .collect()
+        [
+            gauges.conditions,
+            gauges.degraded,
+            gauges.health,
+            gauges.lifecycle,
+            gauges.records,
+        ]
+        .iter()
+        .flat_map(Collector::collect)
+        .filter(|family| !family.get_metric().is_empty())
+        .collect()
+    }
+}
+
+fn phase(status: Option<&GroupStatus>, is_deleted: bool) -> Option<&'static str> {
+    let mut conditions = status.iter().flat_map(|status| &status.conditions);
+    let available = conditions.find(|condition| condition.type_ == "Available");
+    match available.map(|available| available.reason.as_str()) {
+        _ if is_deleted => Some("deleting"),
+        Some(DELETING) => Some("deleting"),
+        Some(STARTING) | None => Some("starting"),
+        Some(_) => None,
     }
 }
 

@@ -21,7 +21,13 @@ pub(crate) fn lost_node(group: &Validated, observed: &Observed, member: &str) ->
         return String::new();
     }
     let replace = command(group, "replace");
-    format!("; if the node of {member} is gone for good, run `{replace} {member}`")
+    let or_wait = group
+        .replace_lost_after_seconds
+        .map(|seconds| format!(", or the operator replaces it after {seconds} s"));
+    format!(
+        "; if the node of {member} is gone for good, run `{replace} {member}`{}",
+        or_wait.unwrap_or_default()
+    )
 }
 
 /// The `kubectl quorate` command line that runs the subcommand `verb` on this group.

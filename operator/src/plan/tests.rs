@@ -6,6 +6,7 @@ mod generation;
 mod hibernation;
 mod live_config;
 mod placement;
+mod replacement;
 mod volumes;
 use std::fmt::Write as _;
 
@@ -19,6 +20,7 @@ use crate::validate::{Settings, validate};
 
 /// A group whose members are `boot-0` (node id 1, leads), `boot-1` (2), `boot-2` (3), all well, all of
 /// revision `a`.
+#[derive(Clone)]
 struct World {
     service: Validated,
     observed: Observed,
@@ -52,10 +54,6 @@ impl World {
         let mut world = Self {
             service,
             observed: Observed {
-                has_old_volumes: false,
-                may_install: false,
-                zones: 0,
-                pods: BTreeMap::new(),
                 stateful_set: Some(StatefulSet {
                     uid: "set".to_owned(),
                     replicas: i32::try_from(replicas).unwrap(),
@@ -64,12 +62,10 @@ impl World {
                     config_hash,
                     ..StatefulSet::default()
                 }),
-                caches: BTreeMap::new(),
                 initialization: Initialization::Done {
                     group_id: "g".to_owned(),
                 },
-                answers: BTreeMap::new(),
-                offer: None,
+                ..Observed::default()
             },
         };
         for ordinal in 0..replicas {
@@ -86,16 +82,9 @@ impl World {
             uid: format!("uid-{ordinal}"),
             revision: "a".to_owned(),
             node: Some("n".to_owned()),
-            zone: None,
             addresses: vec![format!("10.0.0.{ordinal}")],
             ready_seconds: Some(1000),
-            unready_seconds: 0,
-            is_terminating: false,
-            has_certificates: false,
-            trouble: None,
-            has_client_tls: false,
-            claims: Vec::new(),
-            is_volume_deleted: false,
+            ..Pod::default()
         };
         self.observed.pods.insert(name(ordinal), pod);
         self.observed.answers.insert(
@@ -176,7 +165,8 @@ impl World {
         let plan = plan(&self.service, &self.observed);
         let mut row = match &plan.action {
             Action::Nothing => "nothing".to_owned(),
-            Action::GrowVolumes { size, .. } => format!("volumes to {size}"),
+            Action::ChangeVolumes { stateful_set } => format!("volumes of {stateful_set}"),
+            Action::Vacate => "vacate".to_owned(),
             Action::Replace { pod, uid, .. } => format!("replace {pod} ({uid})"),
             Action::Reset { pod, uid } => format!("reset {pod} ({uid})"),
             Action::Membership(step) => match step {

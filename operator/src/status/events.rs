@@ -67,8 +67,11 @@ pub(crate) fn of_action(action: &Action, observed: &Observed, moment: Option<&st
             ),
             _ => return None,
         },
-        Action::GrowVolumes { size, .. } => ("GrowingVolumes", format!("the volumes grow to {size}")),
-        Action::Nothing => return None,
+        Action::ChangeVolumes { stateful_set } => (
+            "ChangingVolumes",
+            format!("the volumes of {stateful_set} get another size or class"),
+        ),
+        Action::Nothing | Action::Vacate => return None,
     };
     Some(normal(reason, &note))
 }

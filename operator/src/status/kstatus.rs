@@ -4,7 +4,9 @@
 //! as it sees `Stalled`, so trouble that often passes by itself gets a grace period.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use operator_api::resources::{BackupState, BackupStatus, GroupStatus, QuorateBackup};
+use operator_api::resources::{
+    BackupState, BackupStatus, GroupStatus, QuorateBackup, QuorateRestore, RestorePhase, RestoreStatus,
+};
 
 use super::events::{self, COMPLETE};
 use super::{ConditionValue, PODS_REFUSED, Report, overdue};
@@ -91,26 +93,72 @@ pub(crate) fn of_backup(backup: &QuorateBackup, status: &BackupStatus, now: &Tim
         BackupState::Failed => ("Failed", "the backup failed"),
     };
     let why = status.message.as_deref().unwrap_or(usual);
-    let is_done = status.state == BackupState::Done;
-    let progress = if is_done {
-        finished(reason, why)
-    } else {
-        unfinished(reason, why, status.state == BackupState::Failed)
-    };
+    let ends = (
+        status.state == BackupState::Done,
+        status.state == BackupState::Failed,
+    );
     let generation = backup.metadata.generation;
     let former = backup
         .status
         .as_ref()
         .map_or(&[][..], |former| &former.conditions);
-    let ready = ConditionValue::new("Ready", is_done, reason, why.to_owned());
-    let conditions = [ready].into_iter().chain(progress);
     BackupStatus {
         observed_generation: generation,
-        conditions: conditions
+        conditions: of_action((reason, why), ends)
             .map(|value| value.condition(former, generation, now))
-            .collect(),
+            .into(),
         ..status.clone()
     }
+}
+
+/// The status of a restore, with conditions that repeat its phase.
+pub(crate) fn of_restore(
+    restore: &QuorateRestore,
+    phase: RestorePhase,
+    why: &str,
+    now: &Time,
+) -> RestoreStatus {
+    let reason = match phase {
+        RestorePhase::Waiting => "Waiting",
+        RestorePhase::Restoring => "Restoring",
+        RestorePhase::Switching => "Switching",
+        RestorePhase::Done => "Done",
+        RestorePhase::Failed => "Failed",
+    };
+    let former = restore
+        .status
+        .as_ref()
+        .map_or(&[][..], |former| &former.conditions);
+    let (generation, ends) = (
+        restore.metadata.generation,
+        (phase == RestorePhase::Done, phase == RestorePhase::Failed),
+    );
+    RestoreStatus {
+        observed_generation: generation,
+        conditions: of_action((reason, why), ends)
+            .map(|value| value.condition(former, generation, now))
+            .into(),
+        phase,
+        message: super::bounded(why),
+        completed_at: phase.is_final().then(|| now.clone()),
+    }
+}
+
+/// `Ready`, `Reconciling` and `Stalled` of an object that stands for one action.
+fn of_action(
+    (reason, why): (&'static str, &str),
+    (is_done, has_failed): (bool, bool),
+) -> [ConditionValue; 3] {
+    let [reconciling, stalled] = if is_done {
+        finished(reason, why)
+    } else {
+        unfinished(reason, why, has_failed)
+    };
+    [
+        ConditionValue::new("Ready", is_done, reason, why.to_owned()),
+        reconciling,
+        stalled,
+    ]
 }
 
 /// Seconds for which a scheduled pod may fail to start, for example while a registry is briefly unreachable.

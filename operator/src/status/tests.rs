@@ -47,17 +47,12 @@ fn observed() -> Observed {
         ..Pod::default()
     };
     Observed {
-        has_old_volumes: false,
-        may_install: false,
-        zones: 0,
         pods: BTreeMap::from([("boot-0".to_owned(), pod)]),
-        stateful_set: None,
-        caches: BTreeMap::new(),
         initialization: Initialization::Done {
             group_id: "g".to_owned(),
         },
         answers: BTreeMap::from([("boot-0".to_owned(), Some(status))]),
-        offer: None,
+        ..Observed::default()
     }
 }
 
@@ -185,7 +180,7 @@ fn group_whose_members_do_not_hear_each_other_is_degraded() {
     assert_eq!(
         found,
         "Degraded True MemberSilent: the leader boot-0 gets no heartbeats from boot-2; if the node of boot-2 is gone for good, run \
-         `kubectl quorate -n racks replace boot boot-2`"
+         `kubectl quorate -n racks replace boot boot-2`, or the operator replaces it after 1800 s"
     );
     assert_eq!(members.last().unwrap().state.as_deref(), Some("suspected"));
     let (found, _) = degraded(["up", "leaving"], &["boot-1 and boot-2 cannot reach each other"]);
@@ -293,7 +288,7 @@ fn unreachable_group_names_its_unreachable_members() {
         Available False NotServing: there is no leader with a quorum; unreachable: boot-0
         LeaderElected False NoLeader: there is no leader with a quorum; unreachable: boot-0
         Progressing True Waiting: waiting for boot-0 to start
-        Degraded False AsWanted: no known problems
+        Degraded False Settling: what the condition Healthy reports may be the passing effect of a change
         Healthy False Down: down: there is no leader. no member responds; start the members
         ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: after a failover, a download resumes only when its client retransmits, and GRUB never does
         Reconciling True Waiting: waiting for boot-0 to start

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
     Toleration, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use operator_api::Bytes;
 use operator_api::config::{POD_USER, VARIABLES};
 use operator_api::resources::{self as api, CommonSpec, Spread, SpreadConstraint};
 
@@ -107,6 +108,22 @@ fn with_usual_requests(given: &api::Resources) -> BTreeMap<String, api::Quantity
         }
     }
     requests
+}
+
+/// Requests the memory that the data needs, unless the resource states any. The limit leaves room for many clients. It is stated
+/// because a namespace's default limit may be below the request, and the API server would then refuse the pods.
+pub(super) fn with_memory(given: &api::Resources, needed: Bytes) -> api::Resources {
+    let mut all = given.clone();
+    if !given.requests.contains_key("memory") && !given.limits.contains_key("memory") {
+        let mebibytes = needed.0.div_ceil(Bytes::mebi(1).0);
+        for (amounts, factor) in [(&mut all.requests, 1), (&mut all.limits, 2)] {
+            amounts.insert(
+                "memory".to_owned(),
+                api::Quantity(format!("{}Mi", mebibytes * factor)),
+            );
+        }
+    }
+    all
 }
 
 fn security_context(given: Option<&api::PodSecurityOptions>) -> PodSecurityContext {
@@ -236,6 +253,22 @@ mod tests {
         // Kubernetes asks for as much as the limit.
         let limits = json!({"resources": {"limits": {"memory": "32Mi", "cpu": "10m"}}});
         assert_eq!(requests(limits), "");
+    }
+
+    #[test]
+    fn memory_of_a_store_follows_its_quota_unless_it_is_stated() {
+        let needed = operator_api::config::kv_memory_for(Bytes::mebi(256));
+        let fitted = |given| json!(with_memory(&serde_json::from_value(given).unwrap(), needed));
+        assert_eq!(
+            fitted(json!({})),
+            json!({"requests": {"memory": "816Mi"}, "limits": {"memory": "1632Mi"}})
+        );
+        for stated in [
+            json!({"requests": {"memory": "1Gi"}}),
+            json!({"limits": {"memory": "128Mi"}}),
+        ] {
+            assert_eq!(fitted(stated.clone()), stated);
+        }
     }
 
     #[test]

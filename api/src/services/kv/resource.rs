@@ -17,7 +17,8 @@ resource! {
         validation = crate::resources::restore_from_stays(),
         validation = crate::resources::archive_is_named(),
         validation = crate::resources::caches_have_certificates(),
-        validation = quota_fits()
+        validation = quota_fits(),
+        validation = quota_fits_memory()
     )]
     pub struct KvClusterSpec {
         /// `Closed`: clients need TLS and a credential. `clientTls` and `tokens` then default to `{}`, and without `tokens`
@@ -110,6 +111,7 @@ pub struct KvCacheSpec {
     /// The disk of each cache, with the same fields as `spec.storage`. Removing an entry always deletes its volumes.
     /// Default: a volume of 2Gi.
     #[serde(default)]
+    #[x_kube(validation = crate::resources::cache_class_stays())]
     pub storage: StorageSpec,
 }
 
@@ -155,6 +157,18 @@ pub struct KvTokensSpec {
     /// it without a restart. Default: no tokens besides those of `KvUser` resources.
     #[serde(default, skip_serializing_if = "SecretKeyRef::is_unset")]
     pub secret_ref: SecretKeyRef,
+}
+
+/// Validation rule: a quota above the default is not larger than the memory limit, unless it stays as it was.
+fn quota_fits_memory() -> kube::core::Rule {
+    kube::core::Rule::new(
+        "!has(self.resources.limits) || !('memory' in self.resources.limits) || \
+         quantity(string(self.limits.storageBytesMax)).compareTo(quantity('256Mi')) <= 0 || \
+         quantity(string(self.limits.storageBytesMax)).compareTo(quantity(string(self.resources.limits['memory']))) <= 0 || \
+         oldSelf.hasValue() && oldSelf.value().limits.storageBytesMax == self.limits.storageBytesMax",
+    )
+    .optional_old_self(true)
+    .message("`limits.storageBytesMax` must not exceed the `memory` limit: a member needs three times its quota")
 }
 
 /// Validation rule: the quota fits on a member's disk. A resource that broke it before the rule existed stays valid.

@@ -144,6 +144,7 @@ pub struct TftpCacheSpec {
     /// The disk of each cache, with the same fields as `spec.storage`. Removing an entry always deletes its volumes.
     /// Default: a volume of 2Gi.
     #[serde(default)]
+    #[x_kube(validation = crate::resources::cache_class_stays())]
     pub storage: StorageSpec,
 }
 

@@ -6,13 +6,14 @@ panels:
     about: A request that timed out was not applied and never will be. One with an unknown outcome may still be applied.
     unit: reqps
     queries:
-      - expr: sum by (outcome) (rate(quorate_kv_requests_total{@in}[$__rate_interval]))
-        legend: "{{outcome}}"
+      - expr: sum by (namespace, group, outcome) (label_replace(rate(quorate_kv_requests_total{@in}[$__rate_interval]), @group))
+        legend: "{{namespace}}/{{group}}: {{outcome}}"
   - title: Request latency (p99)
+    about: If one store is slow, look at its findings on the overview, and at its members' replication lag.
     unit: s
     queries:
-      - expr: histogram_quantile(0.99, sum by (operation, le) (rate(quorate_kv_request_seconds_bucket{@in}[$__rate_interval])))
-        legend: "{{operation}}"
+      - expr: histogram_quantile(0.99, sum by (namespace, group, operation, le) (label_replace(rate(quorate_kv_request_seconds_bucket{@in}[$__rate_interval]), @group)))
+        legend: "{{namespace}}/{{group}}: {{operation}}"
   - title: Storage quota used
     about: At 100 % writes are refused.
     unit: percentunit
@@ -22,6 +23,7 @@ panels:
           / max by (namespace, group) (label_replace(quorate_kv_storage_bytes_max{@in}, @group))
         legend: "{{namespace}}/{{group}}"
   - title: Keys and leases
+    about: What each store holds. Leases that keep growing are not being revoked.
     queries:
       - expr: max by (namespace, group) (label_replace(quorate_kv_keys{@in}, @group))
         legend: "keys of {{namespace}}/{{group}}"
@@ -31,7 +33,7 @@ panels:
     about: These writes exist only on one member's disk.
     queries:
       - expr: quorate_kv_outbox_pending{@in}
-        legend: "{{member}}"
+        legend: "{{namespace}}/{{member}}"
   - title: Dropped offline writes
     about: Dropped by the conflict policy, because the quorum wrote the same key in the meantime.
     queries:

@@ -9,10 +9,12 @@ panels:
     queries:
       - expr: sum(quorate_operator_leader) or vector(0)
   - title: Resources
+    about: The groups that the operator watches.
     kind: stat
     queries:
       - expr: sum(quorate_operator_resources)
   - title: Resources that are not ready
+    about: "`kubectl get quorate -A` lists them."
     kind: stat
     alarm: orange
     queries:
@@ -24,11 +26,13 @@ panels:
     queries:
       - expr: count(quorate_resource_condition{namespace=~"$namespace", condition="Degraded"} == 1) or @none
   - title: Reconciles per second
+    about: Each group is reconciled at least every 10 s. The operator's log has the errors.
     unit: ops
     queries:
       - expr: sum by (kind, result) (rate(quorate_operator_reconciles_total[$__rate_interval]))
         legend: "{{kind}}: {{result}}"
   - title: Reconcile duration (p99)
+    about: Most of it is spent waiting for members and for the API server.
     unit: s
     queries:
       - expr: histogram_quantile(0.99, sum by (kind, le) (rate(quorate_operator_reconcile_seconds_bucket[$__rate_interval])))
@@ -40,9 +44,11 @@ panels:
       - expr: sum by (purpose, method) (rate(quorate_operator_api_requests_total[$__rate_interval]))
         legend: "{{purpose}}: {{method}}"
   - title: Backups
-    about: Whether the latest scheduled backup is in the archive.
+    about: Whether the latest scheduled backup is in the archive, or else whether continuous backup is less than a minute behind.
     kind: timeline
     states: [[missed, red], [in the archive, green]]
     queries:
-      - expr: max by (namespace, kind, name) (quorate_resource_condition{namespace=~"$namespace", condition="BackedUp"})
-        legend: "{{kind}} {{namespace}}/{{name}}"
+      - expr: >-
+          max by (namespace, group) (label_replace(quorate_resource_condition{@of, condition="BackedUp"}, "group", "$1", "name", "(.+)"))
+          or max by (namespace, group) (label_replace(quorate_backup_lag_seconds{@in}, @group)) < bool 60
+        legend: "{{namespace}}/{{group}}"

@@ -38,6 +38,7 @@ panels:
           unless on (namespace, kind, name) quorate_resource_condition{condition="Hibernated"}, "group", "$1", "name", "(.+)"))
           unless on (namespace, group) label_replace(quorate_ready, @group)) or @none
   - title: Groups without a leader
+    about: No member leads with a quorum. The dashboard of the members shows which are ready.
     kind: stat
     alarm: red
     queries:
@@ -59,6 +60,7 @@ panels:
     queries:
       - expr: sum(quorate_alarm{@in})
   - title: Missed backups
+    about: Groups whose condition BackedUp is false. Its message says why.
     kind: stat
     alarm: red
     queries:
@@ -69,6 +71,40 @@ panels:
     alarm: orange
     queries:
       - expr: count(quorate_cache_connected{@caches} == 0) or @none
+  - title: Findings
+    about: Why a group is not healthy, as its verdict says. `kubectl quorate NAME status` has the details, and what to do.
+    kind: timeline
+    wide: true
+    states: [[none, green], [found, orange]]
+    queries:
+      - expr: >-
+          clamp_max(max by (namespace, group, reason) (label_replace(quorate_group_findings{@in}, @group)), 1)
+          or on (namespace, group) 0 * max by (namespace, group) (label_replace(quorate_ready{@in}, @group))
+        legend: "{{namespace}}/{{group}} {{reason}}"
+  - title: Free disk space
+    about: That of the fullest member of each group. A full disk refuses new data.
+    unit: percentunit
+    queries:
+      - expr: min by (namespace, group) (label_replace(quorate_disk_free_bytes{@in} / quorate_disk_size_bytes{@in}, @group))
+        legend: "{{namespace}}/{{group}}"
+  - title: Certificates
+    about: The time until each expires. The operator renews its own well before that.
+    unit: s
+    queries:
+      - expr: min by (namespace, group, shown_to) (label_replace(quorate_certificate_not_after_timestamp_seconds{@in}, @group)) - time()
+        legend: "{{namespace}}/{{group}}, for {{shown_to}}"
+  - title: Backup lag
+    about: The age of the oldest change that continuous backup has not archived. A disaster would lose that much.
+    unit: s
+    queries:
+      - expr: max by (namespace, group) (label_replace(quorate_backup_lag_seconds{@in}, @group))
+        legend: "{{namespace}}/{{group}}"
+  - title: Age of the last full backup
+    about: Of the groups that have scheduled or manual ones. Continuous backup shows in the lag.
+    unit: s
+    queries:
+      - expr: time() - max by (namespace, group) (label_replace(quorate_last_backup_timestamp_seconds{@in}, @group))
+        legend: "{{namespace}}/{{group}}"
   - title: Resources that are ready
     about: The Ready condition of each resource.
     kind: timeline
@@ -77,22 +113,26 @@ panels:
       - expr: max by (namespace, kind, name) (quorate_resource_condition{@of, condition="Ready"})
         legend: "{{kind}} {{namespace}}/{{name}}"
   - title: Profiles, devices and users that are not ready
+    about: The condition Ready of each resource says what it waits for.
     queries:
       - expr: max by (namespace, name, kind, state) (quorate_resource_records{@of, state!="ready"}) or on () @none
         legend: "{{state}} {{kind}} {{namespace}}/{{name}}"
   - title: Leaders
+    about: Which member serves. Each change is a failover or a planned transfer.
     kind: timeline
     states: [[follower, transparent], [leader, green]]
     queries:
       - expr: max by (namespace, member) (quorate_serving{@in})
         legend: "{{namespace}}/{{member}}"
   - title: Edge caches
+    about: Whether each edge cache reaches its group.
     kind: timeline
     states: [[disconnected, red], [connected, green]]
     queries:
       - expr: max by (namespace, member) (quorate_cache_connected{@caches})
         legend: "{{namespace}}/{{member}}"
   - title: Bytes that edge caches have yet to fetch
+    about: It falls to 0 once a cache has all that it should hold.
     unit: bytes
     queries:
       - expr: max by (namespace, member) (quorate_cache_missing_bytes{@caches})

@@ -15,10 +15,10 @@ use crate::{help, verbs};
 const ABOUT: &str =
     "Quorate runs a highly available TFTP/HTTP boot server, etcd-compatible store and ADC chat hub";
 
-/// Runs this process as `agent`, with its command-line arguments.
-pub fn main(agent: Agent) -> ExitCode {
+/// Runs this process as `agent`, with a command line that starts with the binary's name.
+pub fn main(agent: Agent, words: Vec<OsString>) -> ExitCode {
     agent.install();
-    let invocation = parse(std::env::args_os().collect()).unwrap_or_else(|error| error.exit());
+    let invocation = parse(words).unwrap_or_else(|error| error.exit());
     raise_open_file_limit();
     match run(invocation.job()) {
         Ok(code) => code,

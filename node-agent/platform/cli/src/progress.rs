@@ -1,13 +1,17 @@
-//! Shows the progress of a long transfer in one line of standard error, if that is a terminal.
+//! Shows the progress of a long transfer in one line of standard error, if that is a terminal. In a restore's Job, it
+//! prints a line from time to time, which the operator reads.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use operator_api::config::{PROGRESS_PREFIX, PROGRESS_VARIABLE};
 use tokio::time::{Instant, sleep};
 
 /// A shorter transfer shows nothing.
 const REFRESH: Duration = Duration::from_millis(500);
+
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 static IS_DRAWN: AtomicBool = AtomicBool::new(false);
 
@@ -23,8 +27,21 @@ pub async fn shown<T>(work: impl Future<Output = T>) -> T {
             }
         }
     };
+    let log = async {
+        loop {
+            sleep(LINE_INTERVAL).await;
+            let (done, total) = base::progress::read();
+            writeln!(
+                io::stderr(),
+                "{PROGRESS_PREFIX}{}",
+                line(done, total, started.elapsed())
+            )
+            .ok();
+        }
+    };
     let result = tokio::select! {
         result = work => result,
+        never = log, if std::env::var_os(PROGRESS_VARIABLE).is_some() => never,
         never = draw, if io::stderr().is_terminal() => never,
     };
     erase();

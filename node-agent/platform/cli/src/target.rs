@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use admin_client::leader::Leader;
@@ -40,6 +41,19 @@ pub fn seconds(text: &str) -> Result<u32, &'static str> {
     })
 }
 
+/// Local ports that lead to one member of a remote group. While the process has them, commands address that group.
+pub struct Tunnel {
+    /// Where the member's admin port is.
+    pub admin: String,
+    /// Where a store's member has its own client port.
+    pub client: Option<String>,
+    /// The group's admin token; `None` if the user may not read it.
+    pub token: Option<String>,
+}
+
+/// Set by `kubectl quorate`.
+pub static TUNNEL: OnceLock<Tunnel> = OnceLock::new();
+
 /// An empty variable counts as unset.
 fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
@@ -48,6 +62,9 @@ fn variable(name: &str) -> Option<OsString> {
 impl Target {
     /// The admin address of a remote group. clap does not read the variable, because it would conflict with `--dir`.
     pub fn admin(&self) -> Option<String> {
+        if let Some(tunnel) = TUNNEL.get() {
+            return Some(tunnel.admin.clone());
+        }
         let default = variable("QUORATE_ADMIN").filter(|_| self.dir.is_none());
         self.admin
             .clone()
@@ -132,7 +149,7 @@ impl Target {
     /// The admin token of the selected group, if this user can read it without `--token-file`.
     pub fn own_token(&self, service: ServiceKind) -> Option<String> {
         match self.admin() {
-            Some(_) => base::read_token(Path::new(&variable("QUORATE_TOKEN_FILE")?)).ok(),
+            Some(_) => remote_token().ok()?,
             None => group::find(self.dir(), service).ok()?.1.token().ok(),
         }
     }
@@ -141,19 +158,11 @@ impl Target {
     pub fn leader(&self, service: ServiceKind) -> anyhow::Result<Leader> {
         self.expect(service)?;
         let wait = Duration::from_secs(self.wait.unwrap_or(WAIT_SECONDS).into());
+        let given = self.token_file.as_deref().map(base::read_token).transpose()?;
         // A token that was exported for a remote group must not go to a local one.
-        let exported = self
-            .admin()
-            .and(variable("QUORATE_TOKEN_FILE"))
-            .map(PathBuf::from);
-        let given = self
-            .token_file
-            .as_deref()
-            .or(exported.as_deref())
-            .map(base::read_token)
-            .transpose()?;
-        if let Some(admin) = &self.admin() {
-            return Ok(Leader::through(admin.clone(), given, wait));
+        if let Some(admin) = self.admin() {
+            let token = given.map_or_else(remote_token, |given| Ok(Some(given)))?;
+            return Ok(Leader::through(admin, token, wait));
         }
         let (_, description) = group::find(self.dir.as_deref(), service)?;
         let token = match given {
@@ -167,6 +176,15 @@ impl Target {
         let members: Vec<String> = members.map(|member| member.admin_address).collect();
         Leader::new(members, Some(token), wait)
     }
+}
+
+/// The token for a remote group, unless `--token-file` names another.
+fn remote_token() -> anyhow::Result<Option<String>> {
+    if let Some(tunnel) = TUNNEL.get() {
+        return Ok(tunnel.token.clone());
+    }
+    let file = variable("QUORATE_TOKEN_FILE");
+    Ok(file.map(|file| base::read_token(Path::new(&file))).transpose()?)
 }
 
 /// How long to wait for a leader by default: many times the longest election.

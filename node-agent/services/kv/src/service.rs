@@ -3,6 +3,7 @@
 mod cache;
 mod closed;
 mod gauges;
+mod memory;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,7 +18,9 @@ use member::service::{Inputs, Member, Started, serve, start_node};
 use net::front::ClientCas;
 use operator_api::Bytes;
 use operator_api::config::group::{CLIENT_CA, CLIENT_CRL};
-use operator_api::config::{KV_STORAGE_BYTES_MAX, KvSettings, ServiceSettings};
+use operator_api::config::{
+    KV_STORAGE_BYTES_MAX, KvSettings, ServiceSettings, kv_memory_for, kv_quota_within,
+};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -165,8 +168,8 @@ fn live_settings(inputs: Inputs<'_>, admin: Option<Arc<dyn AdminTokens>>) -> any
     })
 }
 
-/// The store's quota in bytes, capped at the supported maximum. Earlier versions accepted any value, so a configuration
-/// may exceed it.
+/// The store's quota in bytes, capped at what fits into this member's memory, and at the supported maximum. Earlier
+/// versions accepted any value, so a configuration may exceed that.
 fn quota(wanted: Bytes) -> u64 {
     if wanted > KV_STORAGE_BYTES_MAX {
         warn!(
@@ -175,7 +178,17 @@ fn quota(wanted: Bytes) -> u64 {
              restored from a backup"
         );
     }
-    wanted.min(KV_STORAGE_BYTES_MAX).0
+    let needed = kv_memory_for(wanted);
+    match memory::limit().filter(|limit| *limit < needed) {
+        Some(limit) => {
+            let quota = kv_quota_within(limit);
+            warn!(
+                "storageBytesMax needs {needed} of memory, but this member may use {limit}, so its quota is {quota}"
+            );
+            quota.0
+        }
+        None => wanted.min(KV_STORAGE_BYTES_MAX).0,
+    }
 }
 
 // A full store must fit into a snapshot, including its MVCC history, which adds up to a quarter of the quota.

@@ -190,6 +190,9 @@ fn members(group: &Group, notes: &mut Findings) {
     for name in group.names() {
         let pod = group.pods.get(&name);
         match group.answers.get(&name) {
+            // The verdict says if the quorum still needs it.
+            None | Some(Err(_)) if group.is_surplus(&name) => notes.good("member", format!("{name} is leaving")),
+            Some(Ok(_)) if group.is_surplus(&name) => notes.good("member", format!("{name} stays only until the change is complete")),
             None => notes.problem(
                 "member",
                 format!("{name} has no pod"),

@@ -171,7 +171,7 @@ metadata:
   annotations:
     quorate.dev/configuration: 93d9e86107
     quorate.dev/generation: '4'
-    quorate.dev/live-config: 343090ab05 93d9e86107
+    quorate.dev/live-config: 6bb8db4b0f 93d9e86107
   labels:
     app.kubernetes.io/component: tftp
     app.kubernetes.io/instance: boot
@@ -201,6 +201,8 @@ spec:
   serviceName: boot-caches-harbour
   template:
     metadata:
+      annotations:
+        kubectl.kubernetes.io/default-container: agent
       labels:
         app.kubernetes.io/component: tftp-cache
         app.kubernetes.io/instance: boot-cache-harbour

@@ -381,7 +381,7 @@ metadata:
     example.com/owner: racks
     quorate.dev/configuration: 6246c2d539
     quorate.dev/generation: '4'
-    quorate.dev/live-config: 26df9b13eb 6246c2d539
+    quorate.dev/live-config: db2d1aa3cb 6246c2d539
   labels:
     app.kubernetes.io/component: tftp
     app.kubernetes.io/instance: boot
@@ -414,6 +414,7 @@ spec:
     metadata:
       annotations:
         example.com/logs: json
+        kubectl.kubernetes.io/default-container: agent
       labels:
         app.kubernetes.io/component: tftp
         app.kubernetes.io/instance: boot

@@ -285,7 +285,7 @@ metadata:
   annotations:
     quorate.dev/configuration: 3a00848da7
     quorate.dev/generation: '4'
-    quorate.dev/live-config: 3666cfe29f 3a00848da7
+    quorate.dev/live-config: e3181a3271 3a00848da7
   labels:
     app.kubernetes.io/component: tftp
     app.kubernetes.io/instance: boot
@@ -315,6 +315,8 @@ spec:
   serviceName: boot-members
   template:
     metadata:
+      annotations:
+        kubectl.kubernetes.io/default-container: agent
       labels:
         app.kubernetes.io/component: tftp
         app.kubernetes.io/instance: boot

@@ -1,6 +1,8 @@
 //! Checks, renews and repairs the certificates that the operator issues during a reconcile.
 
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
+use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::events::Event;
 use tokio::time::Instant;
 
@@ -9,6 +11,7 @@ use crate::apply::{self, Apply};
 use crate::certificates::rotation::{self, RenewalReason, RotationStep, StaleMembers};
 use crate::kinds::{Group, StoredFile};
 use crate::memory::{ResourceState, SECRET_FRESH_FOR};
+use crate::names::REISSUED_ANNOTATION;
 use crate::status::events;
 use crate::validate::Validated;
 
@@ -27,7 +30,8 @@ impl<K: Group> GroupReconciler<'_, K> {
             .server_ca
             .as_ref()
             .is_some_and(|(_, at)| at.elapsed() < SECRET_FRESH_FOR);
-        if is_fresh && memory.server_ca_generation == self.group.generation {
+        let inputs = Some((self.group.generation, self.addresses.clone()));
+        if is_fresh && memory.server_ca_for == inputs {
             return Ok(());
         }
         let ca = match &self.group.server_certificate {
@@ -35,7 +39,13 @@ impl<K: Group> GroupReconciler<'_, K> {
             Some(certificate) => match &certificate.issued_for {
                 Some(further) => {
                     let (client, now) = (&self.context.shared.client, Timestamp::now().as_second());
-                    Some(apply::certificates::renew_server(client, self.group, further, now).await?)
+                    let hosts = self.addresses.certified(self.group, further);
+                    let (ca, is_reissued) =
+                        apply::certificates::renew_server(client, self.group, &hosts, now).await?;
+                    if is_reissued {
+                        self.hasten_mounts(now).await;
+                    }
+                    Some(ca)
                 }
                 None => {
                     let file = StoredFile {
@@ -48,8 +58,20 @@ impl<K: Group> GroupReconciler<'_, K> {
                 }
             },
         };
-        (memory.server_ca, memory.server_ca_generation) = (Some((ca, Instant::now())), self.group.generation);
+        (memory.server_ca, memory.server_ca_for) = (Some((ca, Instant::now())), inputs);
         Ok(())
+    }
+
+    /// Makes the kubelets renew the members' files now, because a new address is published at once. Otherwise they do that
+    /// within 90 s, so a failure needs no retry.
+    async fn hasten_mounts(&self, now: i64) {
+        let api = Api::<Pod>::namespaced(self.context.shared.client.clone(), &self.group.names.namespace);
+        let patch = Patch::Merge(
+            serde_json::json!({"metadata": {"annotations": {REISSUED_ANNOTATION: now.to_string()}}}),
+        );
+        for pod in self.observed.pods.keys() {
+            api.patch(pod, &PatchParams::default(), &patch).await.ok();
+        }
     }
 
     /// Executes the rotation steps that are due, if any.

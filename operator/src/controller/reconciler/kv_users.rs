@@ -22,7 +22,6 @@ use crate::memory::{ResourceState, SECRET_FRESH_FOR, UserSecret};
 use crate::names::{NO_TOKENS, TOKENS_OPTION, default_user};
 use crate::plan::kv_users::{Credentials, TokensFile, credentials, is_allowed};
 use crate::records::{self, Update};
-use crate::status::endpoints;
 use crate::status::records::Standing;
 use crate::validate::hash;
 
@@ -208,7 +207,7 @@ impl<K: Group> GroupReconciler<'_, K> {
     async fn credentials(&self, user: &KvUser, memory: &mut ResourceState) -> Result<Credentials, Apply> {
         let (client, uid) = (&self.context.shared.client, user.uid().unwrap_or_default());
         let (url, ca) = (
-            endpoints::of_service(self.group),
+            self.addresses.of_store(self.group),
             self.resource
                 .server_certificate()
                 .and(memory.server_ca.clone())

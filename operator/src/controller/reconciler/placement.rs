@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use super::GroupReconciler;
 use crate::kinds::Group;
 use crate::memory::ResourceState;
-use crate::names::DATA_CLAIM;
 use crate::plan::{Action, Progress, nodes, placement};
 use crate::validate::Storage;
 
@@ -92,7 +91,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         }
         let client = &self.context.shared.client;
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &self.group.names.namespace);
-        let claim = claims.get(&format!("{DATA_CLAIM}-{pod}")).await?;
+        let claim = claims.get(&self.group.names.volume_claim_of(pod)).await?;
         let Some(name) = claim.spec.and_then(|spec| spec.volume_name) else {
             return Ok(Some(NodeSelector::default()));
         };

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use base::error_chain;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::Namespace;
 use kube::{Api, Resource as _, ResourceExt as _};
 use operator_api::config::group::MAP_FILE;
 use operator_api::membership::Initialization;
@@ -28,18 +28,18 @@ use crate::validate::Validated;
 /// The result of a reconcile's preflight checks.
 pub(super) enum Preflight {
     /// The reconcile can proceed, with the group's Secret, and whether a deleted resource has left volumes.
-    Passed(GroupSecret, bool),
+    Passed(Box<GroupSecret>, bool),
     /// The reconcile is blocked; requeue after this delay.
     Blocked(Duration),
 }
 
 /// Runs the preflight checks. First reads or creates the group's Secret: owning that Secret reserves the name for this
-/// resource. Then checks for volumes left by a deleted resource.
+/// resource. Then points `group` at the volumes that the Secret names, and checks for those left by a deleted resource.
 pub(super) async fn run<K: Group>(
     resource: &Decoded<K>,
     context: &Context,
     memory: &mut ResourceState,
-    group: &Validated,
+    group: &mut Validated,
     files: &[StoredFile<'_>],
 ) -> Result<Preflight, Apply> {
     let secret = match secret(resource, context, memory, group).await {
@@ -60,6 +60,7 @@ pub(super) async fn run<K: Group>(
             return response.again_after.map(Preflight::Blocked).ok_or(error);
         }
     };
+    group.names.claim_template.clone_from(&secret.volumes.template);
     if secret.initialization == Initialization::Never && !group.is_paused {
         let old = observe::old_volumes(context.shared.client.clone(), group).await;
         let old = old.map_err(|source| Apply::Api {
@@ -74,9 +75,9 @@ pub(super) async fn run<K: Group>(
             block(resource, context, memory, ("OldVolumes", &why), true).await?;
             return Ok(Preflight::Blocked(requeue::STALLED));
         }
-        return Ok(Preflight::Passed(secret, !old.is_empty()));
+        return Ok(Preflight::Passed(secret.into(), !old.is_empty()));
     }
-    Ok(Preflight::Passed(secret, false))
+    Ok(Preflight::Passed(secret.into(), false))
 }
 
 /// Why the resource must not start on the `old` volumes: it lacks one of their restrictions, without stating that.
@@ -115,18 +116,15 @@ async fn secret<K: Group>(
     memory: &mut ResourceState,
     group: &Validated,
 ) -> Result<GroupSecret, Apply> {
-    if let Some((token, initialization @ Initialization::Done { .. })) = &memory.secret
+    if let Some(secret) = &memory.secret
+        && matches!(secret.initialization, Initialization::Done { .. })
         && memory
             .secret_read
             .is_some_and(|at| at.elapsed() < SECRET_FRESH_FOR)
     {
-        return Ok(GroupSecret {
-            token: token.clone(),
-            initialization: initialization.clone(),
-            resource_version: String::new(),
-        });
+        return Ok(secret.clone());
     }
-    memory.secret_read = Some(Instant::now());
+    (memory.secret, memory.secret_read) = (None, Some(Instant::now()));
     let status = former(resource, memory).map(|status| status.group);
     let status = status.or_else(|| Some(resource.reported()?.group.clone()));
     apply::secret(&context.shared.client, group, status.as_ref()).await
@@ -172,6 +170,20 @@ pub(super) async fn refusal<K: Group>(
     Some(memory.refusal.insert(refusal).why.clone())
 }
 
+/// Whether a group has no leader because its namespace is being deleted. Kubernetes deletes the pods before the resource.
+pub(super) async fn is_being_deleted(context: &Context, group: &Validated, observed: &Observed) -> bool {
+    if observed.leader().is_some()
+        || observed.pods.values().any(|pod| !pod.is_terminating)
+        || group.hibernates
+    {
+        return false;
+    }
+    let namespace = Api::<Namespace>::all(context.shared.client.clone())
+        .get_metadata(&group.names.namespace)
+        .await;
+    namespace.is_ok_and(|namespace| namespace.metadata.deletion_timestamp.is_some())
+}
+
 /// Finds out why a scheduled pod does not start. Only its events say that a ConfigMap or Secret is missing.
 pub(super) async fn notice_missing_volumes(context: &Context, group: &Validated, observed: &mut Observed) {
     let events = Api::namespaced(context.shared.client.clone(), &group.names.namespace);
@@ -186,54 +198,6 @@ pub(super) async fn notice_missing_volumes(context: &Context, group: &Validated,
                         .iter()
                         .any(|words| warning.contains(words))
             });
-        }
-    }
-}
-
-/// Marks the running pods whose claims are deleted. No watch reports that, so the claims are read once a minute, and whenever
-/// the resource or its pods have changed.
-pub(super) async fn notice_deleted_claims(
-    context: &Context,
-    memory: &mut ResourceState,
-    group: &Validated,
-    observed: &mut Observed,
-) {
-    let pods = observed.pods.values().map(|pod| pod.uid.clone());
-    let seen = (group.generation, Vec::from_iter(pods));
-    let is_fresh = |(known, at): &(_, Instant)| *known == seen && at.elapsed() < SECRET_FRESH_FOR;
-    if memory.claims_read.as_ref().is_some_and(is_fresh) {
-        return;
-    }
-    memory.claims_read = Some((seen, Instant::now()));
-    let volumes = group
-        .mounts
-        .iter()
-        .map(|mount| &mount.volume)
-        .chain(&group.pod.volumes);
-    let named = Vec::from_iter(
-        volumes.filter_map(|volume| Some(&volume.persistent_volume_claim.as_ref()?.claim_name)),
-    );
-    let api = Api::<PersistentVolumeClaim>::namespaced(context.shared.client.clone(), &group.names.namespace);
-    for pod in observed
-        .pods
-        .values_mut()
-        .filter(|pod| !pod.is_terminating && pod.node.is_some())
-    {
-        let data = group
-            .names
-            .volume_claim(group.names.ordinal(&pod.name).unwrap_or_default());
-        // A claim that the resource no longer names is meant to go.
-        for name in pod
-            .claims
-            .iter()
-            .filter(|name| **name == data || named.contains(name))
-        {
-            let claim = api.get_metadata_opt(name).await;
-            pod.is_volume_deleted |=
-                matches!(&claim, Ok(Some(claim)) if claim.metadata.deletion_timestamp.is_some());
-            if pod.is_volume_deleted || claim.is_err() {
-                memory.claims_read = None;
-            }
         }
     }
 }

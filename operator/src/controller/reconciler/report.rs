@@ -18,6 +18,7 @@ use crate::memory::{ResourceState, lasting};
 use crate::observe::{self, GroupSecret, now};
 use crate::plan::{Action, Progress, placement, requeue};
 use crate::status::{self, Obstacle, Report, endpoints, events};
+use crate::validate::Validated;
 
 impl<K: Group> GroupReconciler<'_, K> {
     /// Reports the `outcome` of applying the plan. Returns the requeue delay.
@@ -33,9 +34,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         next.reconciled_config_version = self.await_rollout(memory, &secret.token, outcome.is_ok()).await;
         (next.continuous_backup, next.origin) = tokio::join!(self.recoverable_period(), self.origin());
         // A member may have refused the token because it was rotated, so the Secret is read again after any error.
-        memory.secret = outcome
-            .is_ok()
-            .then(|| (secret.token, secret.initialization.clone()));
+        memory.secret = outcome.is_ok().then(|| secret.clone());
         if let (Err(missing @ Apply::MissingFile { .. }), Action::Replace { .. }) =
             (&outcome, &self.plan.action)
         {
@@ -46,7 +45,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         let stands = lasting(&mut memory.progress, self.plan.progress.clone(), Instant::now());
         if requeue::is_stalled(&self.plan.progress, stands) {
             // A Secret may have been deleted, so the next reconcile rereads the token and the certificates.
-            (memory.secret, memory.renewal, memory.server_ca_generation) = (None, None, None);
+            (memory.secret, memory.renewal, memory.server_ca_for) = (None, None, None);
         }
         // A write conflict is not reported as a problem; the reconcile is simply retried.
         let problem = outcome.as_ref().err().filter(|error| !error.is_conflict());
@@ -56,7 +55,6 @@ impl<K: Group> GroupReconciler<'_, K> {
             .backups
             .schedule_and_summarize(&shared.client, group, observed, recorded)
             .await;
-        let balancer = self.balancer(memory).await;
         let facts = Report {
             group,
             observed,
@@ -67,7 +65,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             problem: problem.as_deref(),
             failures: memory.failures,
             unchanged_seconds: stands.as_secs(),
-            lacks_balancer: balancer.as_ref().is_some_and(Vec::is_empty),
+            lacks_balancer: self.lacks_balancer,
         };
         next.group = status::status(&facts, recorded, &now());
         if let Some(why) = &self.held_back {
@@ -78,7 +76,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             };
             next.group = status::held_back(next.group, recorded, watched.meta().generation, obstacle, &now());
         }
-        if let Some(endpoints) = endpoints::all(group, observed, &balancer.unwrap_or_default()) {
+        if let Some(endpoints) = endpoints::all(group, observed, &self.addresses) {
             next.endpoints = endpoints;
         }
         write(watched, self.context, memory, next).await?;
@@ -104,35 +102,38 @@ impl<K: Group> GroupReconciler<'_, K> {
         let family = *self.group.service.slices.first()?;
         build::routed_pod(&*observe::slice(self.group, &self.context.stores, family)?)
     }
+}
 
-    /// The addresses or names of the load balancer; `None` if the Service has another type, or cannot be read.
-    async fn balancer(&self, memory: &mut ResourceState) -> Option<Vec<String>> {
-        if self.group.service.type_ != "LoadBalancer" {
-            return None;
-        }
-        let name = &self.group.names.resource;
-        let applied = memory.applied.get(&("Service".to_owned(), name.clone()));
-        let known = memory.balancer.as_ref().map(|(version, _)| version);
-        if applied.is_none_or(|applied| Some(&applied.version) != known) {
-            let api: Api<Service> =
-                Api::namespaced(self.context.shared.client.clone(), &self.group.names.namespace);
-            if let Ok(service) = api.get(name).await {
-                let version = crate::memory::version(&service);
-                let ingress = service
-                    .status
-                    .and_then(|status| status.load_balancer?.ingress)
-                    .unwrap_or_default();
-                memory.balancer = Some((
-                    version,
-                    ingress
-                        .into_iter()
-                        .filter_map(|one| one.hostname.or(one.ip))
-                        .collect(),
-                ));
-            }
-        }
-        memory.balancer.clone().map(|(_, hosts)| hosts)
+/// The addresses or names of the load balancer; `None` if the Service has another type, or cannot be read.
+pub(super) async fn balancer(
+    context: &Context,
+    group: &Validated,
+    memory: &mut ResourceState,
+) -> Option<Vec<String>> {
+    if group.service.type_ != "LoadBalancer" {
+        return None;
     }
+    let name = &group.names.resource;
+    let applied = memory.applied.get(&("Service".to_owned(), name.clone()));
+    let known = memory.balancer.as_ref().map(|(version, _)| version);
+    if applied.is_none_or(|applied| Some(&applied.version) != known) {
+        let api: Api<Service> = Api::namespaced(context.shared.client.clone(), &group.names.namespace);
+        if let Ok(service) = api.get(name).await {
+            let version = crate::memory::version(&service);
+            let ingress = service
+                .status
+                .and_then(|status| status.load_balancer?.ingress)
+                .unwrap_or_default();
+            memory.balancer = Some((
+                version,
+                ingress
+                    .into_iter()
+                    .filter_map(|one| one.hostname.or(one.ip))
+                    .collect(),
+            ));
+        }
+    }
+    memory.balancer.clone().map(|(_, hosts)| hosts)
 }
 
 /// The status as it was last written. `watched` may still have an older one until the watch catches up.

@@ -107,6 +107,7 @@ fn chart_lists_every_crd() {
     }
     for (kind, title) in [
         ("QuorateBackup", "Backup"),
+        ("QuorateRestore", "Restore"),
         ("BootProfile", "Boot profile"),
         ("BootDevice", "Boot device"),
         ("KvUser", "Key-value user"),

@@ -184,14 +184,18 @@ fn operator_parses_every_enum_value_that_a_crd_allows() {
     for mut crd in crds_as_written() {
         let kind = crd["spec"]["names"]["kind"].clone();
         let schema = schema(&mut crd).unwrap();
+        // No earlier release has this kind.
+        let restore = json!({"kind": "QuorateRestore", "metadata": {}, "spec": {"of": {"kind": "KvCluster", "name": "a"}}});
         let given = documents("resources.yaml")
             .into_iter()
+            .chain([restore])
             .filter(|given| given["kind"] == kind);
         let varied = Vec::from_iter(given.flat_map(|given| enum_variations(schema, &given)));
         let has_enums = schema["properties"]["spec"].to_string().contains("\"enum\"");
         assert_eq!(!varied.is_empty(), has_enums, "{kind}");
         for resource in varied {
             let error = match kind.as_str().unwrap() {
+                "QuorateRestore" => QuorateRestore::deserialize(resource).err(),
                 "TftpCluster" => TftpCluster::deserialize(resource).err(),
                 "KvCluster" => KvCluster::deserialize(resource).err(),
                 "AdcHub" => AdcHub::deserialize(resource).err(),

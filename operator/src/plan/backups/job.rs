@@ -6,7 +6,7 @@ use operator_api::admin::BackupDone;
 use operator_api::resources::{BackupState, BackupStatus};
 
 use super::{Reason, seconds, status};
-use crate::names::{BACKUP_CONTAINER, TRIAL_CONTAINER};
+use crate::names::{BACKUP_CONTAINER, RESTORE_CONTAINER, TRIAL_CONTAINER};
 
 /// The state of an unfinished Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,9 +88,7 @@ pub(crate) fn outcome(job: &Job, pod: Option<&Pod>) -> (BackupStatus, Option<Bac
             status(BackupState::Failed, Some(Reason::Failed), why)
         }
         _ => {
-            let (reason, why) = pod
-                .and_then(failure)
-                .unwrap_or_else(|| (Reason::Failed, job_failure(job)));
+            let (reason, why) = why_failed(job, pod);
             status(BackupState::Failed, Some(reason), &why)
         }
     };
@@ -102,6 +100,12 @@ pub(crate) fn outcome(job: &Job, pod: Option<&Pod>) -> (BackupStatus, Option<Bac
     (next, done)
 }
 
+/// Why a Job has failed, whose newest pod is `pod`.
+pub(crate) fn why_failed(job: &Job, pod: Option<&Pod>) -> (Reason, String) {
+    pod.and_then(failure)
+        .unwrap_or_else(|| (Reason::Failed, job_failure(job)))
+}
+
 /// Why a pod has failed; `None` if it has not.
 fn failure(pod: &Pod) -> Option<(Reason, String)> {
     let Some((container, state)) = ended(pod).find(|(_, state)| state.exit_code != 0) else {
@@ -110,7 +114,7 @@ fn failure(pod: &Pod) -> Option<(Reason, String)> {
         let why = status
             .message
             .as_deref()
-            .unwrap_or("the backup's pod did not run to completion");
+            .unwrap_or("the Job's pod did not run to completion");
         return (status.phase.as_deref() == Some("Failed")).then(|| (Reason::Failed, why.to_owned()));
     };
     let log = state.message.as_deref().unwrap_or_default();
@@ -124,9 +128,9 @@ fn failure(pod: &Pod) -> Option<(Reason, String)> {
     }
     let last_line = log.lines().rev().find(|line| !line.trim().is_empty());
     let why = match (state.reason.as_deref(), last_line) {
-        (Some("OOMKilled"), _) => "the backup's pod ran out of memory: raise `backup.resources`".to_owned(),
+        (Some("OOMKilled"), _) => "the Job's pod ran out of memory: raise `backup.resources`".to_owned(),
         (_, Some(line)) => line.to_owned(),
-        (_, None) => format!("the backup's pod ended with exit code {}", state.exit_code),
+        (_, None) => format!("the Job's pod ended with exit code {}", state.exit_code),
     };
     Some(match container {
         TRIAL_CONTAINER => (Reason::TrialFailed, format!("the test restore failed: {why}")),
@@ -142,7 +146,7 @@ fn job_failure(job: &Job) -> String {
         .flat_map(|status| status.conditions.iter().flatten());
     let failed = conditions.find(|condition| condition.type_ == "Failed");
     let message = failed.and_then(|failed| failed.message.clone());
-    message.unwrap_or_else(|| "the backup's pod did not run to completion".to_owned())
+    message.unwrap_or_else(|| "the Job's pod did not run to completion".to_owned())
 }
 
 /// What keeps a pod from starting, as far as its status says.
@@ -175,7 +179,9 @@ fn containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     let lists = pod.status.iter();
     let lists = lists.flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
     let all = lists.flatten().flatten();
-    all.filter(|container| [BACKUP_CONTAINER, TRIAL_CONTAINER].contains(&container.name.as_str()))
+    all.filter(|container| {
+        [BACKUP_CONTAINER, RESTORE_CONTAINER, TRIAL_CONTAINER].contains(&container.name.as_str())
+    })
 }
 
 fn ended(pod: &Pod) -> impl Iterator<Item = (&str, &ContainerStateTerminated)> {
@@ -192,8 +198,7 @@ const FOREIGN_ARCHIVE: &str = "holds backups of another group";
 
 const FOREIGN_ARCHIVE_ADVICE: &str = "the archive holds backups of another group, and nothing was written or removed. \
     To keep this group's data, name another archive, or set `backup.adoptArchive: true`. To discard this group's \
-    data and restore from the archive, delete this resource and its volumes, and apply it with `restoreFrom: \
-    {type: Archive, optional: true}`";
+    data and restore from the archive, create a QuorateRestore with `to: latest`";
 
 /// Fragment of the error that `quorate-agent backup` prints if it cannot decrypt the archive's backups. Those backups
 /// may still be this group's own.

@@ -60,11 +60,8 @@ fn volumes_of_caches_grow_and_do_not_shrink() {
         let world = world(serde_json::json!([{"name": "harbour", "replicas": 2, "storage": storage}]));
         plan(&world.service, &world.observed)
     };
-    let grows = Action::GrowVolumes {
+    let grows = Action::ChangeVolumes {
         stateful_set: "boot-cache-harbour".to_owned(),
-        uid: "harbour".to_owned(),
-        pods: 2,
-        size: "3Gi".to_owned(),
     };
     assert_eq!(sized("3Gi").action, grows);
     assert_eq!(sized("2Gi").progress, Progress::Complete);

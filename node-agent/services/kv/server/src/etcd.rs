@@ -148,7 +148,7 @@ async fn route(service: EtcdService, request: Request<Body>) -> Response<Body> {
     response
 }
 
-async fn served(service: EtcdService, request: Request<Body>) -> Response<Body> {
+async fn served(service: EtcdService, mut request: Request<Body>) -> Response<Body> {
     let bytes_max = match streams_requests(request.uri().path()) {
         true => STREAMED_BYTES_MAX,
         false => service.request_bytes_max(),
@@ -162,6 +162,7 @@ async fn served(service: EtcdService, request: Request<Body>) -> Response<Body> 
                 .await
         };
     }
+    cluster::note_authority(&mut request);
     let name = request.uri().path().split('/').nth(1).unwrap_or_default();
     let answered = match name {
         _ if request.uri().path() == range_stream::PATH => range_stream::serve(service, request).await,

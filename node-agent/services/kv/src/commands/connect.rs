@@ -8,6 +8,7 @@ use admin_client::leader::Leader;
 use admin_client::{AdminClient, TokenKey};
 use anyhow::ensure;
 use cli::status::selection::statuses;
+use cli::target::TUNNEL;
 use kv_client::{Client, Options};
 use operator_api::MemberStatus;
 use operator_api::admin::Role;
@@ -32,12 +33,13 @@ pub(super) async fn connect(args: &Args) -> anyhow::Result<Store> {
     } else {
         Vec::new()
     };
+    let addresses = match TUNNEL.get().filter(|_| !members.is_empty()) {
+        Some(tunnel) => Vec::from_iter(tunnel.client.clone()),
+        None => members.iter().filter_map(own_address).collect(),
+    };
     let urls = |has_tls| {
         let scheme = if has_tls { "https" } else { "http" };
-        let own = members
-            .iter()
-            .filter_map(own_address)
-            .map(|address| format!("{scheme}://{address}"));
+        let own = addresses.iter().map(|address| format!("{scheme}://{address}"));
         Vec::from_iter(own.chain(args.endpoints.iter().cloned()))
     };
     let details = members.iter().filter_map(|member| member.detail.as_ref());
@@ -112,7 +114,7 @@ async fn members(args: &Args) -> anyhow::Result<Vec<MemberStatus>> {
         dir.unwrap_or_default().display()
     );
     // Behind a tunnel, the members' addresses lead nowhere, or to another store.
-    if let Some(admin) = args.target.admin() {
+    if let Some(admin) = args.target.admin().filter(|_| TUNNEL.get().is_none()) {
         let entry = AdminClient::new(&admin, None).status().await?;
         let direct = AdminClient::new(&entry.admin_address, None).status().await.ok();
         let group = |status: MemberStatus| status.detail?.group_id;

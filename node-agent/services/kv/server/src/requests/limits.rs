@@ -73,6 +73,12 @@ impl RequestLimits {
         self.live.borrow().quota_bytes
     }
 
+    /// The quota in force, and the configured one.
+    pub(crate) fn quotas(&self) -> (u64, operator_api::Bytes) {
+        let live = self.live.borrow();
+        (live.quota_bytes, live.settings.limits.storage_bytes_max)
+    }
+
     /// How long past its timeout a client waits for an undecided write before the response is `unknown`.
     #[must_use]
     pub fn doubt(&self) -> Duration {

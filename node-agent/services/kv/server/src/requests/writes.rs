@@ -285,7 +285,8 @@ impl Writes {
     }
 
     async fn exceeds_quota(&self, change: &Change, deadline: Deadline) -> Option<String> {
-        let excess = |state: &KvState| quota::excess(state, change, self.limits.quota_bytes());
+        let (quota, configured) = self.limits.quotas();
+        let excess = |state: &KvState| quota::excess(state, change, quota, configured);
         self.barrier.objection(deadline, excess).await.inspect(|_| {
             self.last_refusal
                 .send_replace(Some((tokio::time::Instant::now(), self.free_bytes())));
