@@ -26,7 +26,8 @@ pub(crate) async fn run(load: Arc<Load>) {
 async fn hold(load: &Load, rng: &mut StdRng) -> Option<()> {
     let client =
         |rng: &mut StdRng| LeaseClient::new(load.connection(rng.random_range(0..load.members.count())));
-    let now = || Duration::from_nanos(load.members.now());
+    // The leader times leases by its own clock, so a jump of that clock is time that has passed for the lease.
+    let now = || Duration::from_nanos(load.members.now()) + load.members.jumped();
     let (mut safe_until, ttl) = (now() + TTL, TTL.as_secs().cast_signed());
     let id = answered(client(rng).lease_grant(LeaseGrantRequest { ttl, id: 0 }))
         .await?

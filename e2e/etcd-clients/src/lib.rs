@@ -50,6 +50,10 @@ pub trait Members: Send + Sync + 'static {
     fn send(&self, member: usize, request: http::Request<Body>) -> Sending;
     /// Nanoseconds of one clock for all clients.
     fn now(&self) -> u64;
+    /// The total by which a simulation has advanced the members' monotonic clocks beyond the clients' clock.
+    fn jumped(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Whether the clients are to end.
     fn stopped(&self) -> bool;
     /// The first revision that another watcher still needs. No client compacts it.

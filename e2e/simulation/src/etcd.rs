@@ -41,6 +41,10 @@ impl Members for SimulatedMembers {
         self.0.now()
     }
 
+    fn jumped(&self) -> Duration {
+        self.0.machines.iter().map(|machine| machine.jumped()).sum()
+    }
+
     fn stopped(&self) -> bool {
         self.0.stopped()
     }
