@@ -54,7 +54,7 @@ impl HoldDown {
 }
 
 /// What a member's own pauses mean for its rank. Unlike other faults of a leader, they stay visible when it follows. So it is
-/// unable only while they go on, and then merely comes last until it has not paused for a whole hold-down.
+/// unable only while they continue, and then merely comes last until it has not paused for a whole hold-down.
 #[derive(Debug, Default)]
 pub(super) struct Pausing {
     hold_down: HoldDown,

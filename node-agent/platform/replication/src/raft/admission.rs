@@ -8,18 +8,11 @@ use std::collections::BTreeMap;
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use crate::contract::group::NodeId;
+use crate::raft::delays::ReportedRoom;
 use crate::raft::running::Running;
 use crate::storage::space::Reservation;
 use crate::storage::types::is_quorum;
 use crate::transport::proto::LogRoom;
-
-/// What a follower has said about a log that cannot grow.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ReportedRoom {
-    pub(crate) room: LogRoom,
-    /// The log had all entries up to this index then.
-    pub(crate) stored: u64,
-}
 
 impl Running {
     /// What this member tells its leader.

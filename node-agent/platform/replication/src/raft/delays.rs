@@ -21,11 +21,11 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::contract::group::{NodeId, Slowness};
-use crate::raft::admission::ReportedRoom;
 use crate::raft::pauses::Pauses;
 use crate::raft::timers::{LEASE_MARGIN, PROMISE_MAX, Timers};
 use crate::storage::progress::{LastingDelay, Progress};
 use crate::storage::types::{TypeConfig, quorum_value};
+use crate::transport::proto::LogRoom;
 
 /// A promise that is longer than necessary halves in this time.
 const HALF_LIFE: Duration = Duration::from_secs(5);
@@ -70,6 +70,14 @@ pub(crate) struct Acknowledged {
     /// The follower's.
     pub(crate) follower_paused: Duration,
     pub(crate) room: Option<ReportedRoom>,
+}
+
+/// What a follower has said about a log that cannot grow.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReportedRoom {
+    pub(crate) room: LogRoom,
+    /// The log had all entries up to this index then.
+    pub(crate) stored: u64,
 }
 
 #[derive(Debug)]

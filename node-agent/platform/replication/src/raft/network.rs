@@ -22,8 +22,8 @@ use wal::Wal;
 
 use crate::contract::group::NodeId;
 use crate::contract::observer::{Observation, ObserverSlot};
-use crate::raft::admission::ReportedRoom;
 use crate::raft::capabilities::Capabilities;
+use crate::raft::delays::ReportedRoom;
 use crate::raft::delays::{Acknowledged, Delays};
 use crate::raft::pacing::paced;
 use crate::raft::pipeline::{APPEND_STALL, FirstKept, InFlight, NoResponse};
