@@ -60,7 +60,7 @@ const GUARDED: [(&str, &str, &str); 10] = [
 ];
 
 /// The other files that open a socket, each with the reason why it serves none of a group's data.
-const WITHOUT_DATA: [(&str, &str); 10] = [
+const WITHOUT_DATA: [(&str, &str); 11] = [
     (
         "platform/member/src/config/machine/advertise.rs",
         "looks up a route",
@@ -86,6 +86,10 @@ const WITHOUT_DATA: [(&str, &str); 10] = [
         "serves metrics and probes",
     ),
     ("operator/src/metrics.rs", "serves the operator's metrics"),
+    (
+        "operator/kubectl/src/agent.rs",
+        "forwards loopback ports to a member, which decides access",
+    ),
 ];
 
 #[test]

@@ -33,11 +33,12 @@ const PURE_IN_SERVICES: &[&str] = &[
 ];
 
 /// The operator's pure files and folders. Each uses only those before it.
-const PURE_IN_OPERATOR: [&str; 9] = [
+const PURE_IN_OPERATOR: [&str; 10] = [
     "ip_family",
     "names",
     "kinds",
     "validate",
+    "addresses",
     "lapses",
     "ownership",
     "plan",
@@ -71,7 +72,7 @@ const ARROWS: &str = "
     operator-api:;
     admin-client: operator-api;
     operator: admin-client operator-api;
-    quorate-kubectl: admin-client operator-api;
+    quorate-kubectl: admin-client cli node-agent operator-api;
     heap:;
     wal:;
     base2histogram:;

@@ -51,7 +51,7 @@ pub(super) fn next(group: &Validated, observed: &Observed, step: &Step) -> Optio
     if is_lost(observed, &successor) || !votes(observed, &successor) && is_outdated(observed, &successor) {
         return moving(
             retire(observed, &successor),
-            format!("its successor {successor} starts anew"),
+            format!("its successor {successor} starts again"),
         );
     }
     if !observed
