@@ -155,6 +155,8 @@ fn owners(set: &Validated, found: &[OwnerReference], goes_with_resource: bool) -
     let stays = |owner: &&OwnerReference| match owner.kind.as_str() {
         "StatefulSet" => owner.name != set.names.stateful_set(),
         "Pod" => set.names.ordinal(&owner.name).is_none(),
+        // A group that has lost its Secret may return to volumes that a restore holds. Deleting that must not delete them.
+        "QuorateRestore" => false,
         _ => owner.uid != set.owner.uid || goes_with_resource,
     };
     let mut owners: Vec<_> = found.iter().filter(stays).cloned().collect();

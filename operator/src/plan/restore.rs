@@ -64,6 +64,11 @@ pub(crate) fn template_for(restore: &QuorateRestore) -> String {
 }
 
 impl VolumeSet {
+    /// Whether `restore` has succeeded before. After the loss of the Secret, only the name of the volumes says so.
+    pub(crate) fn has_run(&self, restore: &QuorateRestore) -> bool {
+        self.restored.contains(&restore.name_any()) || self.template == template_for(restore)
+    }
+
     /// The set once the `former` group is left for the volumes of `restore`.
     pub(crate) fn switched(
         &self,
@@ -150,6 +155,18 @@ mod tests {
             "spec": {"of": {"kind": "KvCluster", "name": "store"}, "to": "latest"},
         });
         serde_json::from_value(object).unwrap()
+    }
+
+    #[test]
+    fn restore_whose_volumes_the_group_runs_on_is_not_repeated() {
+        let found = VolumeSet {
+            template: template_for(&restore("undo")),
+            ..VolumeSet::default()
+        };
+        assert_eq!(
+            ["undo", "other"].map(|name| found.has_run(&restore(name))),
+            [true, false]
+        );
     }
 
     #[test]

@@ -82,7 +82,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         );
         let failed = |why: &str| Ok((RestorePhase::Failed, format!("{why}. Nothing has changed")));
         let waiting = |why: &str| Ok((RestorePhase::Waiting, format!("{title} {why}")));
-        if secret.volumes.restored.contains(&restore.name_any()) {
+        if secret.volumes.has_run(restore) {
             return Ok((
                 RestorePhase::Done,
                 "a restore of this name has run before: a further one needs another name".to_owned(),

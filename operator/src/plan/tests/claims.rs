@@ -82,6 +82,7 @@ fn only_the_resource_owns_claims_and_only_if_they_go_with_it() {
     for (world, claim, expected) in [
         (&kept, json!({}), "owners [], group g"),
         (&kept, owned("Pod", "boot-0", "p"), "owners [], group g"),
+        (&kept, owned("QuorateRestore", "undo", "r"), "owners [], group g"),
         (&kept, owned("TftpCluster", "boot", "1"), "owners [], group g"),
         (&kept, owned("Application", "boot", "a"), "nothing"),
         (
