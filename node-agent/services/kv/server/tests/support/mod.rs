@@ -595,6 +595,7 @@ impl Group {
     fn live_settings(&self, own: SocketAddr) -> kv_server::server::LiveSettings {
         let mut settings = KvSettings::at(self.leaders.local_addr().unwrap(), own);
         settings.limits.value_bytes_max = operator_api::Bytes(VALUE_BYTES_MAX as u64);
+        settings.limits.storage_bytes_max = operator_api::Bytes(self.quota_bytes);
         settings.limits.connections_max = 64;
         settings.conflicts = vec![KvConflicts {
             prefix: "kept/".to_owned(),
