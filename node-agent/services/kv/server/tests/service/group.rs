@@ -40,10 +40,10 @@ async fn request_retried_at_any_member_is_applied_once_even_after_a_failover() {
     let session = group.ask(0, "POST", "/v1/sessions", "").await.json["session"]
         .as_u64()
         .unwrap();
-    let first = format!("/v1/kv/k/swap?session={session}&seq=1&timeoutMs=20000");
+    let first = format!("/v1/kv/k/swap?session={session}&seq=1");
     let body = r#"{"oldValue":"","newValue":"1"}"#;
     assert!(group.ask(0, "POST", &first, body).await.valid());
-    let second = format!("/v1/kv/k?session={session}&seq=2&timeoutMs=20000");
+    let second = format!("/v1/kv/k?session={session}&seq=2");
     let set = group.ask(1, "PUT", &second, "2").await;
     assert!(set.valid());
     let leader = group.leader().await;
@@ -53,7 +53,7 @@ async fn request_retried_at_any_member_is_applied_once_even_after_a_failover() {
         assert!(again.valid(), "{again:?}");
         let again = group.ask(number, "PUT", &second, "2").await;
         assert_eq!(again.json["revision"], set.json["revision"]);
-        let got = group.ask(number, "GET", "/v1/kv/k?timeoutMs=20000", "").await;
+        let got = group.ask(number, "GET", "/v1/kv/k", "").await;
         assert_eq!((got.value(), &got.json["revision"]), ("2", &set.json["revision"]));
     }
     let number = group.running()[0];
@@ -83,7 +83,7 @@ async fn retry_of_an_applied_write_never_reports_a_timeout() {
     let mut group = Group::of_three().await;
     let opened = group.ask(0, "POST", "/v1/sessions", "").await;
     let session = opened.json["session"].as_u64().unwrap();
-    let first = format!("/v1/kv/k?session={session}&seq=1&timeoutMs=20000");
+    let first = format!("/v1/kv/k?session={session}&seq=1");
     let set = group.ask(0, "PUT", &first, "1").await;
     assert!(set.valid(), "{set:?}");
     let leader = group.leader().await;
@@ -177,13 +177,13 @@ async fn last_member_queues_offline_writes_and_timed_out_writes_never_appear() {
     })
     .await;
     for number in 0..3 {
-        let got: Answer = group.ask(number, "GET", "/v1/kv/k?timeoutMs=20000", "").await;
+        let got: Answer = group.ask(number, "GET", "/v1/kv/k", "").await;
         assert_eq!(
             (got.value(), &got.json["remembered"]),
             ("alone", &json!(null)),
             "{got:?}"
         );
-        let got = group.ask(number, "GET", "/v1/kv/other?timeoutMs=20000", "").await;
+        let got = group.ask(number, "GET", "/v1/kv/other", "").await;
         assert_eq!(got.value(), "stays");
     }
 }
@@ -384,7 +384,7 @@ async fn values_and_leases_expire_under_any_leader() {
     group.stop(leader).await;
     let number = group.running()[0];
     eventually("it ends under the next leader", async || {
-        let got = group.ask(number, "GET", "/v1/kv/held?timeoutMs=20000", "").await;
+        let got = group.ask(number, "GET", "/v1/kv/held", "").await;
         !got.valid() && !got.timeout()
     })
     .await;
@@ -474,9 +474,7 @@ async fn changes_are_watched_on_every_member() {
     // When the leader stops, the watch on the follower continues, and a watch that resumes at another member misses
     // nothing.
     group.stop(leader).await;
-    let set = group
-        .ask(follower, "PUT", "/v1/kv/w/c?timeoutMs=20000", "3")
-        .await;
+    let set = group.ask(follower, "PUT", "/v1/kv/w/c", "3").await;
     assert!(set.valid(), "{set:?}");
     let (_, events) = &mut watchers[follower];
     assert_eq!(events.data().await["key"], "w/c");
@@ -491,9 +489,7 @@ async fn changes_are_watched_on_every_member() {
     now.next(": watching").await;
     let value = "x".repeat(64 << 10);
     for _ in 0..150 {
-        let set = group
-            .ask(last, "PUT", "/v1/kv/w/large?timeoutMs=20000", &value)
-            .await;
+        let set = group.ask(last, "PUT", "/v1/kv/w/large", &value).await;
         assert!(set.valid(), "{set:?}");
     }
     assert_eq!(now.data().await["key"], "w/large");

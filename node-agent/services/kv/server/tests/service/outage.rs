@@ -25,7 +25,7 @@ async fn write_at_the_leaders_address_is_answered_without_a_leader_and_never_tak
     for other in others {
         group.start(other).await;
     }
-    let got = group.ask(1, "GET", "/v1/kv/k?timeoutMs=20000", "").await;
+    let got = group.ask(1, "GET", "/v1/kv/k", "").await;
     assert_eq!(got.value(), "old", "{got:?}");
 }
 

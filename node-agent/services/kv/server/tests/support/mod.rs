@@ -393,7 +393,10 @@ impl Group {
 
     /// Sends a request to one member.
     pub(crate) async fn ask(&self, number: usize, method: &str, path: &str, body: &str) -> Answer {
-        ask(self.addresses[number].1, method, &patient(path), body).await
+        patiently(path, |path| async move {
+            ask(self.addresses[number].1, method, &path, body).await
+        })
+        .await
     }
 
     /// Sends a request with a token to one member.
@@ -405,20 +408,22 @@ impl Group {
         path: &str,
         body: &str,
     ) -> Answer {
-        let head = format!(
-            "{method} {} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}",
-            patient(path)
-        );
-        self.send(
-            number,
-            &format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()),
-        )
-        .await
+        let send = |path| async move {
+            let head = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}");
+            let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            self.send(number, &request).await
+        };
+        patiently(path, send).await
     }
 
     /// Sends a request to the leader's address.
     pub(crate) async fn ask_leader(&self, method: &str, path: &str, body: &str) -> Answer {
-        ask(self.leaders.local_addr().unwrap(), method, &patient(path), body).await
+        let address = self.leaders.local_addr().unwrap();
+        patiently(
+            path,
+            |path| async move { ask(address, method, &path, body).await },
+        )
+        .await
     }
 
     /// A member's metrics, in Prometheus' text format.
@@ -452,6 +457,17 @@ pub(crate) fn patient(path: &str) -> String {
     }
     let mark = if path.contains('?') { '&' } else { '?' };
     format!("{path}{mark}timeoutMs={}", PATIENCE.as_millis())
+}
+
+/// Repeats a [`patient`] request that has timed out. A member that was cut off refuses at once, until it has a leader again.
+async fn patiently<F: Future<Output = Answer>>(path: &str, send: impl Fn(String) -> F) -> Answer {
+    let (sent, began) = (patient(path), tokio::time::Instant::now());
+    loop {
+        let answer = send(sent.clone()).await;
+        if sent == path || answer.json["timeout"] != true || began.elapsed() > PATIENCE {
+            return answer;
+        }
+    }
 }
 
 pub(crate) async fn ask(address: SocketAddr, method: &str, path: &str, body: &str) -> Answer {
