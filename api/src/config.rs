@@ -48,6 +48,9 @@ pub const PROGRESS_VARIABLE: &str = "QUORATE_LOG_PROGRESS";
 /// What such a line begins with.
 pub const PROGRESS_PREFIX: &str = "progress: ";
 
+/// The `NAME/UID` of the `QuorateRestore` that a restore runs for.
+pub const RESTORE_VARIABLE: &str = "QUORATE_RESTORE";
+
 settings! {
     /// The configuration of one member. Its strings may refer to [`VARIABLES`], as in `$(POD_NAME)`.
     #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@
 
 mod continuous;
 mod in_place;
+mod once;
 
 use std::os::unix::fs::PermissionsExt;
 

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Resource as _, ResourceExt as _};
-use operator_api::config::PROGRESS_VARIABLE;
+use operator_api::config::{PROGRESS_VARIABLE, RESTORE_VARIABLE};
 use operator_api::resources::{BackupOptions, QuorateRestore, QuorateRestoreSpec};
 
 use super::backup_job::{SECONDS_MAX, archive_options, container, inherit, job_pod, pod_metadata};
@@ -45,11 +45,14 @@ pub(crate) fn restore_job(
         .chain(archive_options(&place))
         .chain(selection(&restore.spec));
     let mut restores = container(group, spec, RESTORE_CONTAINER, arguments.collect());
-    restores.env.get_or_insert_default().push(EnvVar {
-        name: PROGRESS_VARIABLE.to_owned(),
-        value: Some("1".to_owned()),
-        value_from: None,
-    });
+    let object = format!("{}/{}", restore.name_any(), restore.uid().unwrap_or_default());
+    for (name, value) in [(PROGRESS_VARIABLE, "1".to_owned()), (RESTORE_VARIABLE, object)] {
+        restores.env.get_or_insert_default().push(EnvVar {
+            name: name.to_owned(),
+            value: Some(value),
+            value_from: None,
+        });
+    }
     restores.volume_mounts.get_or_insert_default().push(VolumeMount {
         name: "data".to_owned(),
         mount_path: DATA_DIR.to_owned(),

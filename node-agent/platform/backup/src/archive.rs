@@ -10,6 +10,7 @@
 //! timelines/<timeline UUID>                    marks a timeline that has a log
 //! timelines/succession*.json                   the order of the timelines (`succession.rs`)
 //! keys/<8 hex digits>                          the former keys of the group that has this key (`keyring.rs`)
+//! restores/<name>/<UID>                        marks a `QuorateRestore` that has run (`once.rs`)
 //! meta/catalog.json                            which group wrote each backup (`catalog.rs`)
 //! meta/*.lock                                  the writer's lock (`lock.rs`)
 //! ```

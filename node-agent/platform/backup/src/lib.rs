@@ -33,6 +33,7 @@ mod listing;
 mod lock;
 mod members;
 mod names;
+mod once;
 mod part;
 mod prune;
 mod restore;
@@ -66,6 +67,7 @@ pub use keyring::KEEP_THE_SECRET;
 use lock::Lock;
 use members::SourceMembers;
 pub use members::{ContentSource, LocalMember, OpenedContent};
+pub use once::RestoreOnce;
 pub use part::{NameFilter, Part};
 pub use restore::{
     CREDENTIALS_OF_FILE, convert_etcd_snapshot, copy_contents_beside, decrypt, is_encrypted, load, read,

@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
+use backup::RestoreOnce;
 use keys::secret::Secret;
 use member::config::machine::{self, MACHINE_DIR, Machine};
 use member::staging::{Staged, Staging, backup_file};
 use operator_api::admin::Difference;
-use operator_api::config::{GroupKeys, MemberConfig, ServiceKind};
+use operator_api::config::{GroupKeys, MemberConfig, RESTORE_VARIABLE, ServiceKind};
 
 use super::{RestoreArgs, verify_config};
 use crate::change::Changes;
@@ -52,6 +53,10 @@ pub(super) async fn run(
             .and_then(|own| Some(own.continuous_backup.clone()?.archive));
         selection.set_group_keys(&keys);
     }
+    let once = match (&selection, std::env::var(RESTORE_VARIABLE)) {
+        (Some(selection), Ok(object)) => Some(RestoreOnce::begin(&selection.from.archive, &object).await?),
+        _ => None,
+    };
     let before = Staging::inspect(data_dir)?;
     let (staging, scratch) = match args.check {
         true => (None, Some(crate::backup::scratch()?)),
@@ -92,7 +97,12 @@ pub(super) async fn run(
         None => verify_config(&backup, named_secret)?,
     }
     staged.backup = backup::describe(&backup.header);
-    staging.map_or(Ok(()), |staging| staging.finish(&staged))?;
+    if let Some(staging) = staging {
+        if let Some(once) = once {
+            once.finish().await?;
+        }
+        staging.finish(&staged)?;
+    }
     let changes = Changes::new(args.check, args.local.json);
     if before.as_ref() != Some(&staged) {
         let (of, from) = (data_dir.display().to_string(), before.map(|before| before.backup));
