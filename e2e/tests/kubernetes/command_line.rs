@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use anyhow::ensure;
-use e2e::kubernetes::{ClusterTest, DEADLINE, KvCluster, manifest};
+use e2e::kubernetes::{ClusterTest, DEADLINE, KvCluster, image, manifest};
 use e2e::{Setup, eventually};
 use serde_json::json;
 
@@ -81,8 +81,6 @@ fn plugin_reaches_a_closed_store_through_a_proxy() -> anyhow::Result<()> {
     ClusterTest::shared("plugin").run(|space, _operator| {
         let spec = json!({"access": "Closed", "replicas": 1});
         KvCluster::apply(space, "store", &manifest("KvCluster", "store", &spec))?;
-        let annotations = &space.get("pod", "store-0")?["metadata"]["annotations"];
-        ensure!(annotations["kubectl.kubernetes.io/default-container"] == "agent");
         let proxy = TcpListener::bind("127.0.0.1:0")?;
         let (url, tunnels) = (
             format!("http://{}", proxy.local_addr()?),
@@ -109,6 +107,33 @@ fn plugin_reaches_a_closed_store_through_a_proxy() -> anyhow::Result<()> {
         run("store kv set colour red", host)?;
         ensure!(tunnels.load(Relaxed) == 0);
         ensure!(run("store kv get colour", "example.invalid")?.contains("red") && tunnels.load(Relaxed) > 0);
+        Ok(())
+    })
+}
+
+#[test]
+fn commands_reach_the_agent_beside_a_sidecar_that_comes_first() -> anyhow::Result<()> {
+    ClusterTest::shared("sidecar").run(|space, operator| {
+        let spec = json!({"access": "Closed", "replicas": 1, "drainSeconds": 0});
+        let store = KvCluster::apply(space, "store", &manifest("KvCluster", "store", &spec))?;
+        // A mesh's webhook would change the pod alone. The operator would undo this change of the template.
+        drop(operator);
+        let sidecar = json!({
+            "name": "mesh", "image": image("clients")?, "imagePullPolicy": "IfNotPresent", "args": ["3600"],
+            "ports": [{"name": "admin", "containerPort": 15000}],
+            "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
+        });
+        let patch =
+            json!([{"op": "add", "path": "/spec/template/spec/containers/0", "value": sidecar}]).to_string();
+        space.kubectl(&["patch", "statefulset", "store", "--type=json", "--patch", &patch])?;
+        space.kubectl(&["delete", "pod", &store.pod(1)])?;
+        space.await_condition("pod", "store-0", "Ready", DEADLINE)?;
+        ensure!(space.get("pod", "store-0")?["spec"]["containers"][0]["name"] == "mesh");
+        eventually("the plugin writes", DEADLINE, || {
+            e2e::process::run(space.plugin(&["store", "kv", "set", "colour", "red"])?, None)
+        })?;
+        let read = space.kubectl(&["exec", "store-0", "--", "quorate-agent", "kv", "get", "colour"])?;
+        ensure!(read.contains("red"), "{read}");
         Ok(())
     })
 }

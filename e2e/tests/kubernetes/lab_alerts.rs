@@ -3,6 +3,7 @@
 
 mod caches;
 mod clients;
+mod deletion;
 mod machines;
 mod members;
 mod operator;

@@ -37,6 +37,7 @@ mod network_policy;
 mod oversight;
 mod pod_monitor;
 mod refusals;
+mod replacement;
 mod resources;
 mod rotation;
 mod runbooks;

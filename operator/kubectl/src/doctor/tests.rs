@@ -64,6 +64,22 @@ fn nothing_is_wrong() {
 }
 
 #[test]
+fn member_that_leaves_in_a_scale_down_is_no_problem() {
+    let mut group = group();
+    group
+        .answers
+        .insert("boot-3".to_owned(), Err("refused".to_owned()));
+    group
+        .pods
+        .insert("boot-3".to_owned(), crate::view::Pod::default());
+    let report = render(&examine(&well(), &[group]), 1, true);
+    assert!(
+        report.contains("boot-3 is leaving") && report.contains(" 0 problems, 0 warnings"),
+        "{report}"
+    );
+}
+
+#[test]
 fn cluster_that_lacks_everything() {
     let bare = Cluster {
         version: Ok((1, 29)),
