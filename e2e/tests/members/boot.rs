@@ -104,7 +104,9 @@ fn profiles_are_stored_from_urls_replaced_removed_and_undeleted() -> anyhow::Res
         check(&format!("boot {url}/page --profile q"), 1, "page is a web page")?;
         check("profiles assign q default", 1, "there is no profile `q`")?;
         check("profiles assign p default --once", 1, "name each machine")?;
-        check("profiles rm p", 1, &format!("{MAC} boots the profile `p`"))?;
+        for line in ["profiles rm p --check", "profiles rm p"] {
+            check(line, 1, &format!("{MAC} boots the profile `p`"))?;
+        }
         check(&format!("profiles unassign {MAC}"), 0, "")?;
         check("profiles rm p", 0, "")?;
         ensure!(!check("files ls", 0, "loaders/")?.contains("profiles/"));

@@ -8,16 +8,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use admin_client::leader::Leader;
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use cli::change::Changes;
 use cli::target::Target;
 use cli::{listing, output, table};
 use operator_api::admin::Difference;
-use operator_api::admin::boot::{BootDevice, BootProfile, DeviceAction, Marked, Selection};
+use operator_api::admin::boot::{BootAssignment, BootDevice, BootProfile, DeviceAction, Marked, Selection};
 use operator_api::admin::devices::DevicesQuery;
 use operator_api::config::ServiceKind;
 use serde_json::{Value, json};
-use tftp_server::boot::inventory::DeviceName;
+use tftp_server::boot::inventory::{DeviceName, Refusal};
 use tftp_server::boot::{self, Device, ProfileName};
 
 use crate::commands::order::Order;
@@ -141,6 +141,13 @@ async fn remove(leader: &Leader, name: &str, changes: &Changes) -> anyhow::Resul
             return changes.finish();
         }
     }
+    if changes.check {
+        for device in devices::list(leader, Selection::All).await? {
+            if next_boot(&device).is_some_and(|next| next.profile == name) {
+                bail!(Refusal::InUse(device.name.parse()?, name.parse()?));
+            }
+        }
+    }
     let removal = Difference::new(&format!("profile {name}"), "name", Some(name.to_owned()), None);
     if changes.are_due([removal]) {
         leader
@@ -246,13 +253,15 @@ async fn list(leader: &Leader, is_json: bool) -> anyhow::Result<String> {
     Ok(table::render(["PROFILE", "BYTES"], &profiles) + "\n" + &table::render(["DEVICE", "BOOTS"], &devices))
 }
 
+/// The assignment that the device's next boot follows.
+fn next_boot(device: &BootDevice) -> Option<&BootAssignment> {
+    let assignment = device.assignment.as_ref();
+    assignment.filter(|own| own.started_unix_ms.is_none() && own.waiting.is_none())
+}
+
 /// One object for each identifier. `profile` is what the next boot gets, as `profiles assign` takes it.
 fn device_json(device: &BootDevice) -> impl Iterator<Item = Value> {
-    let next = device
-        .assignment
-        .as_ref()
-        .filter(|own| own.started_unix_ms.is_none() && own.waiting.is_none());
-    let (profile, once) = next.map_or(("local", false), |own| (own.profile.as_str(), own.once));
+    let (profile, once) = next_boot(device).map_or(("local", false), |own| (own.profile.as_str(), own.once));
     let identifiers = device.identifiers.iter();
     identifiers.map(move |identifier| json!({"device": identifier, "profile": profile, "once": once}))
 }
