@@ -213,7 +213,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.group }} uses {{ $value | humanizePercentage }} of its storage quota"
-          description: Writes are refused (507) when the quota is reached. Delete keys, or raise `storageBytesMax`.
+          description: Writes are refused (507) when the quota is reached. Delete keys, or raise `storageBytesMax` and the memory limit.
       - alert: QuorateKvWritesWait
         expr: min_over_time(quorate_kv_outbox_pending[5m]) > 0
         for: 10m

@@ -76,8 +76,8 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         }),
         ports: vec![kv_server::server::MEMBER_PORT],
         detail: Arc::new(move || {
-            let quota_bytes = limits.borrow().quota_bytes;
-            kv_server::server::detail(&state, member_address, quota_bytes, &shown)
+            let quotas = limits.borrow().quotas();
+            kv_server::server::detail(&state, member_address, quotas, &shown)
         }),
         content: Arc::new({
             let replica = replica.clone();
@@ -148,6 +148,15 @@ fn live_settings(inputs: Inputs<'_>, admin: Option<Arc<dyn AdminTokens>>) -> any
     let (limits, is_cache) = (&kv.limits, inputs.effective.config.cache.is_some());
     let tokens = inputs.get("service.tokensFile", kv.tokens_file.as_ref());
     let tokens = tokens.or_else(|| closed::no_tokens(inputs.effective, kv));
+    let is_own_file = matches!(tokens, Some(base::TextInput::File(_)));
+    let tokens = tokens.map(load_tokens).transpose().map_err(|why| anyhow!(why))?;
+    // The operator sends the users once there is a leader. Until then their tokens are not wrong, and clients must retry.
+    let awaits_users = is_own_file
+        && !is_cache
+        && inputs.effective.config.kubernetes.is_some()
+        && tokens
+            .as_ref()
+            .is_some_and(|tokens| tokens.read(|tokens| tokens.count() == 0));
     let (cas, crls) = (
         inputs.get(CLIENT_CA, kv.client_ca_file.as_ref()),
         inputs.get(CLIENT_CRL, kv.client_crl_file.as_ref()),
@@ -155,7 +164,10 @@ fn live_settings(inputs: Inputs<'_>, admin: Option<Arc<dyn AdminTokens>>) -> any
     let client_cas = cas.map(|cas| ClientCas::load(cas, crls)).transpose();
     Ok(LiveSettings {
         client_cas: client_cas.map_err(|why| anyhow!(why))?,
-        entry: closed::entry(inputs.effective, kv)?,
+        entry: match awaits_users {
+            true => kv_server::server::Entry::Pending,
+            false => closed::entry(inputs.effective, kv)?,
+        },
         admin,
         settings: Arc::new(kv.clone()),
         // An edge cache is limited by its own budget, not by the group's quota.
@@ -164,7 +176,7 @@ fn live_settings(inputs: Inputs<'_>, admin: Option<Arc<dyn AdminTokens>>) -> any
         } else {
             quota(limits.storage_bytes_max)
         },
-        tokens: tokens.map(load_tokens).transpose().map_err(|why| anyhow!(why))?,
+        tokens,
     })
 }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use base::Reloadable;
 use kv_core::Policy;
-use operator_api::config::{KvConflictPolicy, KvSettings};
+use operator_api::Bytes;
+use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvSettings};
 use tokio::sync::watch;
 
 use crate::requests::access::{AdminTokens, Entry, Tokens};
@@ -30,9 +31,23 @@ pub struct LiveSettings {
 }
 
 impl LiveSettings {
+    /// The quota in force, and the configured one.
+    #[must_use]
+    pub fn quotas(&self) -> (u64, Bytes) {
+        (self.quota_bytes, self.settings.limits.storage_bytes_max)
+    }
+
     /// Maximum number of client connections.
     pub(crate) fn connections_max(&self) -> usize {
         self.settings.limits.connections_max as usize
+    }
+}
+
+/// What to raise for a larger `quota`, which is less than the `configured` one on a member that lacks the memory for that.
+pub(crate) fn quota_limit(quota: u64, configured: Bytes) -> &'static str {
+    match quota < configured.min(KV_STORAGE_BYTES_MAX).0 {
+        true => "this member's memory limit",
+        false => "storageBytesMax",
     }
 }
 
@@ -73,10 +88,8 @@ impl RequestLimits {
         self.live.borrow().quota_bytes
     }
 
-    /// The quota in force, and the configured one.
-    pub(crate) fn quotas(&self) -> (u64, operator_api::Bytes) {
-        let live = self.live.borrow();
-        (live.quota_bytes, live.settings.limits.storage_bytes_max)
+    pub(crate) fn quotas(&self) -> (u64, Bytes) {
+        self.live.borrow().quotas()
     }
 
     /// How long past its timeout a client waits for an undecided write before the response is `unknown`.

@@ -103,7 +103,7 @@ pub const fn alarm_at(quota_bytes: u64) -> u64 {
 pub fn detail(
     replica: &Replica<KvState>,
     member_address: SocketAddr,
-    quota_bytes: u64,
+    (quota_bytes, configured): (u64, operator_api::Bytes),
     status: &StatusHandle,
 ) -> serde_json::Value {
     let (outbox, outbox_bytes, alarm) = status.outbox();
@@ -115,7 +115,8 @@ pub fn detail(
             "bytes": state.bytes(),
             "quotaBytes": quota_bytes,
             "quotaAlarm": (state.used() >= alarm_at(quota_bytes)).then(|| format!(
-                "the store holds {} of {quota_bytes} bytes: remove something, or raise storageBytesMax", state.used()
+                "the store holds {} of {quota_bytes} bytes: remove something, or raise {}",
+                state.used(), super::limits::quota_limit(quota_bytes, configured)
             )),
             "leases": state.leases(),
             "journals": state.journals(),

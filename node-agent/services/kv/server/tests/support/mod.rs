@@ -294,7 +294,8 @@ impl Group {
     /// The store's part of a member's status, which needs no token.
     pub(crate) fn detail(&self, number: usize) -> Value {
         let member = &self.members[&number];
-        kv_server::server::detail(&member.replica, self.address(number), QUOTA_BYTES, &member.shown)
+        let quotas = self.live_settings(self.address(number)).quotas();
+        kv_server::server::detail(&member.replica, self.address(number), quotas, &member.shown)
     }
 
     /// Sends a member an encoded peer request, and returns its response.

@@ -7,6 +7,7 @@ use kv_core::{Alarm, AlarmKind, KvState};
 use tokio::time::Instant;
 
 use super::Writes;
+use crate::requests::limits::quota_limit;
 
 /// The store counts as full when less than `1 / FULL_PART` of its quota is free. A margin is needed because writes that
 /// do not fit are refused, so the quota is rarely reached exactly.
@@ -58,10 +59,12 @@ impl Writes {
         let health = self.replica.health();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
+            let (quota, configured) = self.limits.quotas();
+            let limit = quota_limit(quota, configured);
             match self.is_out_of_space() {
                 true => health.trouble(
                     HEALTH_PART,
-                    "the store refuses writes for lack of space: delete data, or raise storageBytesMax",
+                    format!("the store refuses writes for lack of space: delete data, or raise {limit}"),
                 ),
                 false => health.well(HEALTH_PART),
             }
