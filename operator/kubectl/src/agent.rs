@@ -36,6 +36,10 @@ pub(crate) async fn run(
         "run" | "local" | "restore" | "recover" => {
             bail!("`{verb}` of the agent is for machines: see `kubectl quorate --help`")
         }
+        _ if lacks_archive(command) => bail!(
+            "this command reads the archive, whose address and credentials are for pods: name it with --archive, or run the \
+             command in a member's pod with `kubectl exec`. `kubectl get quoratebackups` lists the backups"
+        ),
         _ => {}
     }
     let (kind, resource) = commands::one_resource(client, selection).await?;
@@ -88,6 +92,18 @@ pub(crate) async fn run(
     Ok(code)
 }
 
+/// Whether a command needs `--archive`, and has none.
+fn lacks_archive(command: &[OsString]) -> bool {
+    let words = Vec::from_iter(command.iter().filter_map(|word| word.to_str()?.split('=').next()));
+    let has = |wanted: &[&str]| words.iter().any(|word| wanted.contains(word));
+    let needs = match words[..] {
+        ["changes", ..] | ["backup", "ls" | "rm", ..] => true,
+        ["backup", ..] => has(&["--list", "--remove"]),
+        _ => false,
+    };
+    needs && !has(&["--archive", "--help", "-h"])
+}
+
 /// Forwards each connection to a port of a pod.
 async fn serve(listener: TcpListener, pods: Api<Pod>, target: (String, u16)) {
     let mut open = JoinSet::new();
@@ -111,4 +127,22 @@ async fn carry(mut near: TcpStream, pods: &Api<Pod>, (pod, port): (String, u16))
 
 fn warn(error: &anyhow::Error) {
     writeln!(std::io::stderr(), "kubectl quorate: {error:#}").ok();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_commands_that_read_an_unnamed_archive_are_sent_to_a_pod() {
+        let lacks = |line: &str| lacks_archive(&Vec::from_iter(line.split(' ').map(OsString::from)));
+        assert_eq!(
+            ["changes --since 2h", "backup ls", "backup --json --list"].map(lacks),
+            [true; 3]
+        );
+        assert_eq!(
+            ["changes --archive=/a", "changes -h", "backup file", "kv ls"].map(lacks),
+            [false; 4]
+        );
+    }
 }

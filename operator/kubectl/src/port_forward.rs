@@ -154,9 +154,14 @@ pub(crate) async fn open(
     pod: &str,
     port: u16,
 ) -> anyhow::Result<(impl AsyncRead + AsyncWrite + Unpin + Send + use<>, Portforwarder)> {
-    let mut forwarder = pods.portforward(pod, &[port]).await.context(
-        "port forwarding to the pod failed (it needs the permission `create` on `pods/portforward`)",
-    )?;
+    let mut forwarder = pods.portforward(pod, &[port]).await.map_err(|error| {
+        let cause = match error {
+            // Its `Display` adds a dump of the whole status.
+            kube::Error::Api(status) => anyhow::anyhow!(status.message),
+            other => other.into(),
+        };
+        cause.context("port forwarding to the pod failed (it needs a reachable node, and the permission `create` on `pods/portforward`)")
+    })?;
     let stream = forwarder
         .take_stream(port)
         .context("the port forward has no stream")?;
