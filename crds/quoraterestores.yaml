@@ -37,7 +37,7 @@ spec:
             description: Takes a `TftpCluster`, `KvCluster` or `AdcHub` of the same namespace back to a moment or a backup in its archive. It runs once. Deleting this object deletes the group's former volumes.
             properties:
               backup:
-                description: The backup's name in the archive, or the name of a `QuorateBackup` that you created. Beside `to`, it selects the timeline.
+                description: The backup's name in the archive, or the name of a `QuorateBackup`. Beside `to`, it selects the timeline.
                 maxLength: 300
                 minLength: 1
                 pattern: ^[-._A-Za-z0-9]+$
@@ -77,8 +77,10 @@ spec:
                 description: 'With continuous backup: the moment to restore. It is a time such as `2026-12-21T09:36:15Z`, `index:N`, a store''s `revision:N`, or `latest`.'
                 maxLength: 40
                 minLength: 1
-                pattern: ^(latest|(index|revision):[0-9]{1,19}|[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}(\.[0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2}))$
                 type: string
+                x-kubernetes-validations:
+                - message: '`to` must be a time such as 2026-12-21T09:36:15Z, or index:N, revision:N or latest'
+                  rule: self.matches(r'^(latest|(index|revision):[0-9]{1,19}|[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}(\.[0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2}))$')
             required:
             - of
             type: object

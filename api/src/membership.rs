@@ -262,7 +262,7 @@ fn leaderless(observed: &Observed, wanted: &[WantedMember]) -> Step {
     let Some(newest) = newest else {
         return if silent.is_empty() {
             Step::Stuck {
-                why: "every member has lost its disk, and the group's data is gone: restore a backup into a new group"
+                why: "every member has lost its disk, and the group's data is gone: restore a backup"
                     .to_owned(),
             }
         } else {

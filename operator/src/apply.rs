@@ -495,6 +495,9 @@ pub(crate) async fn delete_slice(
     }
 }
 
+/// The grace period of the former members' pods in a restore.
+const VACATE_SECONDS: u32 = 10;
+
 /// The clients and observed state needed to execute an [`Action`].
 pub(crate) struct ActionExecutor<'a> {
     pub client: &'a Client,
@@ -577,27 +580,29 @@ impl ActionExecutor<'_> {
             volumes::delete_stateful_set(self.client, self.group, &set.uid, PropagationPolicy::Background)
                 .await?;
         }
-        for pod in self
-            .observed
-            .leaving_pods
-            .iter()
-            .filter(|pod| !pod.is_terminating)
-        {
-            self.delete_pod(&pod.name, &pod.uid).await?;
+        // No client is served meanwhile. A member that runs on behind a partition cannot join the next group.
+        for pod in &self.observed.leaving_pods {
+            let seconds = if pod.is_overdue { 0 } else { VACATE_SECONDS };
+            self.delete_pod_within(&pod.name, &pod.uid, Some(seconds)).await?;
         }
         Ok(())
     }
 
-    /// Deletes a pod by UID, so that a newer pod of the same name is left alone.
     async fn delete_pod(&self, name: &str, uid: &str) -> Result<(), Apply> {
+        // A lost node has no kubelet to confirm the end. Only a member that has left the group is deleted this way.
+        let is_lost = self.observed.pods.get(name).is_some_and(|pod| pod.is_lost);
+        let seconds = (is_lost && self.observed.has_left(name)).then_some(0);
+        self.delete_pod_within(name, uid, seconds).await
+    }
+
+    /// Deletes a pod by UID, so that a newer pod of the same name is left alone. `seconds` replaces its grace period.
+    async fn delete_pod_within(&self, name: &str, uid: &str, seconds: Option<u32>) -> Result<(), Apply> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.group.names.namespace);
         let mut params = DeleteParams::default().preconditions(Preconditions {
             uid: Some(uid.to_owned()),
             ..Preconditions::default()
         });
-        // A lost node has no kubelet to confirm the end. Only a member that has left the group is deleted this way.
-        let is_lost = self.observed.pods.get(name).is_some_and(|pod| pod.is_lost);
-        params.grace_period_seconds = (is_lost && self.observed.has_left(name)).then_some(0);
+        params.grace_period_seconds = seconds;
         is_gone(api.delete(name, &params).await, || {
             format!("deleting the pod {name}")
         })

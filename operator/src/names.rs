@@ -21,6 +21,9 @@ pub(crate) const SLICE_MANAGER: &str = "quorate.dev";
 /// Annotation of a resource. With the value `true`, the operator only observes and changes nothing.
 pub(crate) const PAUSE_ANNOTATION: &str = "quorate.dev/pause";
 
+/// Label of the pods beyond `replicas`, such as a successor. They will leave, so they do not count in the members' spread.
+pub(crate) const SURPLUS_LABEL: &str = "quorate.dev/surplus";
+
 /// Label of scheduled backups, which are subject to retention.
 pub(crate) const SCHEDULED_LABEL: &str = "quorate.dev/scheduled";
 

@@ -462,6 +462,12 @@ fn pod(found: &core::Pod, now: Timestamp) -> Pod {
             None => seconds_since(unready_since, now),
         },
         is_terminating: found.metadata.deletion_timestamp.is_some(),
+        is_overdue: found
+            .metadata
+            .deletion_timestamp
+            .as_ref()
+            .is_some_and(|end| end.0 < now),
+        is_marked_surplus: found.labels().contains_key(crate::names::SURPLUS_LABEL),
         has_certificates: volumes.clone().any(|volume| volume.name == PEER_TLS_VOLUME),
         has_client_tls: volumes
             .clone()

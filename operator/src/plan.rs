@@ -52,6 +52,10 @@ pub(crate) struct Pod {
     /// Seconds for which the pod has been unready; 0 if it is ready.
     pub unready_seconds: i64,
     pub is_terminating: bool,
+    /// Whether it still exists although its grace period has ended, as on a node that is down.
+    pub is_overdue: bool,
+    /// Whether it has the [`SURPLUS_LABEL`](crate::names::SURPLUS_LABEL).
+    pub is_marked_surplus: bool,
     /// Whether the pod mounts the peer certificates.
     pub has_certificates: bool,
     /// Why the pod cannot run; `None` if no problem is known.

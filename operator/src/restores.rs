@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt as _};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::SignedDuration;
 use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Client, Resource as _, ResourceExt as _};
@@ -16,6 +18,9 @@ use crate::kinds::Group;
 use crate::observe::now;
 use crate::records::GroupKey;
 use crate::status::kstatus;
+
+/// How long a restore may wait for its group.
+pub(crate) const WAIT_MAX: SignedDuration = SignedDuration::from_hours(1);
 
 /// The restores in one namespace or in all. There are few, so they need no index.
 pub(crate) struct Restores(Store<Decoded<QuorateRestore>>);
@@ -73,6 +78,14 @@ fn phase(restore: &QuorateRestore) -> RestorePhase {
         .unwrap_or_default()
 }
 
+/// Whether a restore has not begun within [`WAIT_MAX`]. It must not take back what was written long after someone asked for it.
+pub(crate) fn has_expired(restore: &QuorateRestore, now: &Time) -> bool {
+    let age = restore
+        .creation_timestamp()
+        .map(|created| now.0.duration_since(created.0));
+    phase(restore) == RestorePhase::Waiting && age.is_some_and(|age| age > WAIT_MAX)
+}
+
 pub(crate) fn is_unfinished(restore: &QuorateRestore) -> bool {
     !phase(restore).is_final() && restore.meta().deletion_timestamp.is_none()
 }
@@ -94,4 +107,27 @@ pub(crate) async fn report(
     }
     let (namespace, name) = (restore.namespace().unwrap_or_default(), restore.name_any());
     apply::status::<QuorateRestore>(client, (&namespace, &name), &status).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restore_expires_after_an_hour_unless_it_has_begun() {
+        for (phase, time, expected) in [
+            ("Waiting", "09:59", false),
+            ("Waiting", "10:01", true),
+            ("Restoring", "10:01", false),
+        ] {
+            let restore = serde_json::json!({
+                "metadata": {"name": "undo", "creationTimestamp": "2027-01-04T09:00:00Z"},
+                "spec": {"of": {"kind": "KvCluster", "name": "store"}, "to": "latest"},
+                "status": {"phase": phase, "message": ""},
+            });
+            let now = Time(format!("2027-01-04T{time}:00Z").parse().unwrap());
+            let restore = serde_json::from_value(restore).unwrap();
+            assert_eq!(has_expired(&restore, &now), expected, "{phase} at {time}");
+        }
+    }
 }

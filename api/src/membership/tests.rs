@@ -228,7 +228,7 @@ fn group_without_a_leader_waits_unless_its_disks_are_lost() {
             "empty empty empty",
             "",
             3,
-            "stuck: every member has lost its disk, and the group's data is gone: restore a backup into a new group",
+            "stuck: every member has lost its disk, and the group's data is gone: restore a backup",
         ),
         (
             "done",

@@ -7,7 +7,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The pattern of a moment in a continuous backup.
-pub(super) const MOMENT: &str = r"^(latest|(index|revision):[0-9]{1,19}|[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}(\.[0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2}))$";
+const MOMENT: &str = r"^(latest|(index|revision):[0-9]{1,19}|[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}(\.[0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2}))$";
+
+/// Validates a moment. The error for a schema's pattern would show only that pattern.
+pub(super) fn moment_rule() -> Rule {
+    Rule::new(format!("self.matches(r'{MOMENT}')"))
+        .message("`to` must be a time such as 2026-12-21T09:36:15Z, or index:N, revision:N or latest")
+}
 
 /// The backup to restore the group from, as written by `kubectl quorate backup` or `quorate-agent backup`. It is used
 /// once, at bootstrap, and may be removed afterwards.
@@ -50,7 +56,8 @@ pub struct RestoreSpec {
     /// With type `Archive` and continuous backup: the moment to restore. It is a time such as `2026-12-21T09:36:15Z`,
     /// `index:N`, or a store's `revision:N`. Default: the last archived change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 40), regex(pattern = MOMENT))]
+    #[schemars(length(min = 1, max = 40))]
+    #[x_kube(validation = moment_rule())]
     pub to: Option<String>,
     /// With type `Archive`: take the users, passwords and bans of the restored moment. Default: false, which takes the
     /// latest ones in the archive.

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::BackupOf;
-use super::restore::MOMENT;
+use super::restore::moment_rule;
 
 /// Takes a `TftpCluster`, `KvCluster` or `AdcHub` of the same namespace back to a moment or a backup in its archive. It runs
 /// once. Deleting this object deletes the group's former volumes.
@@ -38,9 +38,10 @@ pub struct QuorateRestoreSpec {
     /// With continuous backup: the moment to restore. It is a time such as `2026-12-21T09:36:15Z`, `index:N`, a store's
     /// `revision:N`, or `latest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 40), regex(pattern = MOMENT))]
+    #[schemars(length(min = 1, max = 40))]
+    #[x_kube(validation = moment_rule())]
     pub to: Option<String>,
-    /// The backup's name in the archive, or the name of a `QuorateBackup` that you created. Beside `to`, it selects the timeline.
+    /// The backup's name in the archive, or the name of a `QuorateBackup`. Beside `to`, it selects the timeline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 300), regex(pattern = r"^[-._A-Za-z0-9]+$"))]
     pub backup: Option<String>,

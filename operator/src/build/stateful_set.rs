@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::{
     ServiceAccountTokenProjection, TopologySpreadConstraint, Volume, VolumeMount, VolumeProjection,
     VolumeResourceRequirements,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement, ObjectMeta};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use operator_api::config::VARIABLES;
 use operator_api::resources::WhenUnsatisfiable;
@@ -26,7 +26,8 @@ use super::{BuildInputs, add, metadata};
 use crate::names::{
     AGENT_CONTAINER, CERTIFICATES_ANNOTATION, CONFIG_ANNOTATION, CONFIG_DIR, CONFIG_KEY, DATA_DIR,
     FLEET_ANNOTATION, GENERATION_ANNOTATION, LIVE_CONFIG_ANNOTATION, PEER_TLS_DIR, PEER_TLS_VOLUME,
-    PODS_CERTIFICATES_ANNOTATION, SECRET_MODE, SERVICE_ACCOUNT_DIR, TEMPLATES_ANNOTATION, TOKEN_DIR,
+    PODS_CERTIFICATES_ANNOTATION, SECRET_MODE, SERVICE_ACCOUNT_DIR, SURPLUS_LABEL, TEMPLATES_ANNOTATION,
+    TOKEN_DIR,
 };
 use crate::validate::{Storage, Validated, hash};
 
@@ -203,7 +204,12 @@ fn spread(group: &Validated) -> Vec<TopologySpreadConstraint> {
     let over = |key: &str, max_skew: i32, is_required: bool| TopologySpreadConstraint {
         label_selector: Some(LabelSelector {
             match_labels: Some(group.names.selector()),
-            ..LabelSelector::default()
+            // Otherwise a replaced member could avoid its successor's node, which would end up without a member.
+            match_expressions: Some(vec![LabelSelectorRequirement {
+                key: SURPLUS_LABEL.to_owned(),
+                operator: "DoesNotExist".to_owned(),
+                values: None,
+            }]),
         }),
         max_skew,
         // By default, a node that the pods cannot run on, such as a control-plane node, counts as an empty domain. No

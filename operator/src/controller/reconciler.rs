@@ -219,7 +219,10 @@ impl<K: Group> GroupReconciler<'_, K> {
         let slices_again = self.slices(memory).await;
         let configured = self.send_config(memory, &secret.token).await;
         let would_start = objects.is_ok() && !matches!(configured, Err(Apply::MissingFile { .. }));
-        let outcome = objects.and(configured).and(slices_again);
+        let outcome = objects
+            .and(configured)
+            .and(self.mark_surplus().await)
+            .and(slices_again);
         if !would_start && matches!(self.plan.action, plan::Action::Replace { .. }) {
             return outcome;
         }

@@ -271,12 +271,13 @@ fn trim_stateful_set(stateful_set: &mut StatefulSet) {
     }
 }
 
-/// The pod labels that the operator reads: the owning resource and the revision.
-const POD_LABELS: [&str; 4] = [
+/// The pod labels that the operator reads: the owning resource, the revision and its own mark.
+const POD_LABELS: [&str; 5] = [
     "app.kubernetes.io/name",
     "app.kubernetes.io/component",
     "app.kubernetes.io/instance",
     "controller-revision-hash",
+    crate::names::SURPLUS_LABEL,
 ];
 
 #[cfg(test)]

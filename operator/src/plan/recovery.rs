@@ -17,7 +17,17 @@ pub(crate) fn lost_quorum(group: &Validated, observed: &Observed) -> Option<Stri
 /// Advice on replacing a member that is unreachable or whose pod has no node, as a suffix for a message. Empty if the
 /// group has no leader, because a recovery may then need the member's volume.
 pub(crate) fn lost_node(group: &Validated, observed: &Observed, member: &str) -> String {
-    if observed.leader().is_none() {
+    if let Some(unbound) = observed
+        .volumes
+        .get(member)
+        .filter(|volume| volume.capacity.is_none())
+    {
+        let class = unbound.class.as_deref().unwrap_or("none");
+        let claim = group.names.volume_claim_of(member);
+        return format!(
+            "; its claim {claim} has no volume yet: check its events, and its storage class ({class})"
+        );
+    } else if observed.leader().is_none() {
         return String::new();
     }
     let replace = command(group, "replace");

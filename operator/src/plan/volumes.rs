@@ -57,13 +57,14 @@ pub(crate) fn fate(group: &Validated, found: &StatefulSet, ordinal: i32, volume:
     };
     let requested = volume.requested.unwrap_or(*bytes);
     let shrinks = found.volume_size.as_ref().and_then(|size| size.bytes()) > Some(*bytes);
-    let moves = found.volume_class != *class || volume.is_outdated && class.is_some();
+    let moves = match class {
+        Some(_) => (found.volume_class != *class || volume.is_outdated) && volume.class != *class,
+        // A claim has the default class by name, which the operator does not know.
+        None => found.volume_class.is_some() && volume.class == found.volume_class,
+    };
     // A successor that has not caught up may be too small, and its class need not allow expansion.
     let is_surplus = ordinal >= group.replicas && group.names.cache.is_none();
-    if moves && volume.class != *class
-        || (shrinks || volume.is_outdated) && requested > *bytes
-        || is_surplus && requested < *bytes
-    {
+    if moves || (shrinks || volume.is_outdated) && requested > *bytes || is_surplus && requested < *bytes {
         Fate::Outdated
     } else if requested < *bytes {
         Fate::Grows

@@ -1209,8 +1209,10 @@ spec:
                     description: 'With type `Archive` and continuous backup: the moment to restore. It is a time such as `2026-12-21T09:36:15Z`, `index:N`, or a store''s `revision:N`. Default: the last archived change.'
                     maxLength: 40
                     minLength: 1
-                    pattern: ^(latest|(index|revision):[0-9]{1,19}|[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}(\.[0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2}))$
                     type: string
+                    x-kubernetes-validations:
+                    - message: '`to` must be a time such as 2026-12-21T09:36:15Z, or index:N, revision:N or latest'
+                      rule: self.matches(r'^(latest|(index|revision):[0-9]{1,19}|[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}(\.[0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2}))$')
                   type:
                     description: 'Where the backup is. `Secret` or `PersistentVolumeClaim`: in such an object of this namespace. `Upload`: the group waits until `kubectl quorate restore NAME FILE` sends it. `Archive`: in the archive that `backup.archive` names.'
                     enum:

@@ -29,6 +29,8 @@ struct Outsider {
     ca: tempfile::NamedTempFile,
     /// When each write began and ended, and whether it was acknowledged. Its position is its key.
     writes: Mutex<Vec<(Timestamp, Timestamp, bool)>>,
+    /// Whether its token was ever called wrong.
+    was_rejected: AtomicBool,
 }
 
 impl Outsider {
@@ -48,6 +50,7 @@ impl Outsider {
             token,
             ca,
             writes,
+            was_rejected: AtomicBool::new(false),
         })
     }
 
@@ -59,6 +62,8 @@ impl Outsider {
     fn write(&self) {
         let (began, key) = (Timestamp::now(), format!("/w{}", self.writes.lock().len()));
         let response = self.request(&key).put("1").args(["-m", "2"]).response();
+        self.was_rejected
+            .fetch_or(matches!(response, Ok((401, _))), Relaxed);
         let write = (
             began,
             Timestamp::now(),
@@ -234,6 +239,9 @@ fn steps(site: &Site<'_>, store: &KvCluster<'_>, client: &Outsider, spec: &Value
         site.sync()?;
         site.await_replacement(|claim| claim["spec"]["storageClassName"] == "sized")
     })?;
+    let nodes = (1..=3).map(|member| store.node_of(&store.pod(member)));
+    let nodes = nodes.collect::<anyhow::Result<BTreeSet<_>>>()?;
+    ensure!(nodes.len() == 3, "the members share {nodes:?}");
     client.during("the deletion of a node", || lose_node(site, store))?;
     client.during("a failed restore", || {
         let status = site.restore("typo", json!({"backup": "missing"}))?;
@@ -268,6 +276,7 @@ fn steps(site: &Site<'_>, store: &KvCluster<'_>, client: &Outsider, spec: &Value
     store.await_ready()?;
     site.space
         .await_condition("kvcluster", "store", "Healthy", DEADLINE)?;
+    ensure!(!client.was_rejected.load(Relaxed), "a valid token got status 401");
     expect_only_undone_writes_lost(client, moment, done)
 }
 
@@ -282,13 +291,18 @@ fn expect_usable_member_list(client: &Outsider) -> anyhow::Result<()> {
     process::run(health, None).map(drop)
 }
 
-/// Deletes a member's node, with its local volume. The S3 server's node is spared.
-fn lose_node(site: &Site<'_>, store: &KvCluster<'_>) -> anyhow::Result<()> {
-    let (cluster, spared) = (site.space.cluster(), store.node_of("s3")?);
+/// The node of a member, other than the S3 server's.
+fn members_node(store: &KvCluster<'_>) -> anyhow::Result<String> {
+    let spared = store.node_of("s3")?;
     let mut nodes = (1..=3).map(|member| store.node_of(&store.pod(member)));
-    let node = nodes
+    nodes
         .find(|node| node.as_ref().is_ok_and(|node| *node != spared))
-        .context("no node")??;
+        .context("no node")?
+}
+
+/// Deletes a member's node, with its local volume.
+fn lose_node(site: &Site<'_>, store: &KvCluster<'_>) -> anyhow::Result<()> {
+    let (cluster, node) = (site.space.cluster(), members_node(store)?);
     // A kubelet registers its node only when it starts.
     let kubelet = format!("{node}-kubelet");
     cluster.lab(&["stop", &kubelet])?;
@@ -362,5 +376,39 @@ fn restored_group_that_cannot_start_gives_way_to_the_former_one() -> anyhow::Res
         store.await_ready()?;
         ensure!(kv("store kv get colour")?.contains("red"));
         Ok(())
+    })
+}
+
+#[test]
+fn restore_does_not_wait_for_a_member_whose_node_is_down() -> anyhow::Result<()> {
+    ClusterTest::exclusive("node-down").run(|space, _operator| {
+        start_s3(space)?;
+        create_secrets(space);
+        let backup = json!({"archive": in_bucket(space, "backups"), "schedule": "0 0 1 1 *"});
+        let store = manifest("KvCluster", "store", &json!({"backup": backup}));
+        let store = KvCluster::apply(space, "store", &store)?;
+        // The first scheduled backup is taken at once, and has another name in the archive than its object.
+        let backup = eventually_slowly("there is a backup", DEADLINE, || {
+            let mut all = space.list("quoratebackups", "")?.into_iter();
+            let done = all.find(|backup| backup["status"]["state"] == "Done");
+            Ok(done.context("none is done")?["metadata"]["name"].take())
+        })?;
+        let kv = |line: &str| process::run(space.plugin(&Vec::from_iter(line.split(' ')))?, None);
+        kv("store kv set colour mistake")?;
+        let node = members_node(&store)?;
+        let cut = CutNode::cut(space.cluster(), &node)?;
+        let is_down = [
+            "wait",
+            "node",
+            &node,
+            "--for=condition=Ready=Unknown",
+            "--timeout=180s",
+        ];
+        space.cluster().kubectl(&is_down)?;
+        let spec = json!({"of": {"kind": "KvCluster", "name": "store"}, "backup": backup});
+        space.apply(&manifest("QuorateRestore", "undo", &spec))?;
+        space.await_condition("quoraterestore", "undo", "Ready", DEADLINE)?;
+        ensure!(!kv("store kv ls")?.contains("colour"));
+        cut.heal(DEADLINE)
     })
 }

@@ -171,7 +171,7 @@ metadata:
   annotations:
     quorate.dev/configuration: 93d9e86107
     quorate.dev/generation: '4'
-    quorate.dev/live-config: 6bb8db4b0f 93d9e86107
+    quorate.dev/live-config: e2904bf299 93d9e86107
   labels:
     app.kubernetes.io/component: tftp
     app.kubernetes.io/instance: boot
@@ -319,6 +319,9 @@ spec:
         operator: Exists
       topologySpreadConstraints:
       - labelSelector:
+          matchExpressions:
+          - key: quorate.dev/surplus
+            operator: DoesNotExist
           matchLabels:
             app.kubernetes.io/component: tftp-cache
             app.kubernetes.io/instance: boot-cache-harbour
@@ -328,6 +331,9 @@ spec:
         topologyKey: kubernetes.io/hostname
         whenUnsatisfiable: DoNotSchedule
       - labelSelector:
+          matchExpressions:
+          - key: quorate.dev/surplus
+            operator: DoesNotExist
           matchLabels:
             app.kubernetes.io/component: tftp-cache
             app.kubernetes.io/instance: boot-cache-harbour

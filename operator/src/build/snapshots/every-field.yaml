@@ -381,7 +381,7 @@ metadata:
     example.com/owner: racks
     quorate.dev/configuration: 6246c2d539
     quorate.dev/generation: '4'
-    quorate.dev/live-config: db2d1aa3cb 6246c2d539
+    quorate.dev/live-config: 9e3359f278 6246c2d539
   labels:
     app.kubernetes.io/component: tftp
     app.kubernetes.io/instance: boot
@@ -569,6 +569,9 @@ spec:
         tolerationSeconds: 60
       topologySpreadConstraints:
       - labelSelector:
+          matchExpressions:
+          - key: quorate.dev/surplus
+            operator: DoesNotExist
           matchLabels:
             app.kubernetes.io/component: tftp
             app.kubernetes.io/instance: boot
@@ -578,6 +581,9 @@ spec:
         topologyKey: kubernetes.io/hostname
         whenUnsatisfiable: ScheduleAnyway
       - labelSelector:
+          matchExpressions:
+          - key: quorate.dev/surplus
+            operator: DoesNotExist
           matchLabels:
             app.kubernetes.io/component: tftp
             app.kubernetes.io/instance: boot
@@ -587,6 +593,9 @@ spec:
         topologyKey: topology.kubernetes.io/zone
         whenUnsatisfiable: DoNotSchedule
       - labelSelector:
+          matchExpressions:
+          - key: quorate.dev/surplus
+            operator: DoesNotExist
           matchLabels:
             app.kubernetes.io/component: tftp
             app.kubernetes.io/instance: boot

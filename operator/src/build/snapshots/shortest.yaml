@@ -285,7 +285,7 @@ metadata:
   annotations:
     quorate.dev/configuration: 3a00848da7
     quorate.dev/generation: '4'
-    quorate.dev/live-config: e3181a3271 3a00848da7
+    quorate.dev/live-config: 12da8ea2d1 3a00848da7
   labels:
     app.kubernetes.io/component: tftp
     app.kubernetes.io/instance: boot
@@ -425,6 +425,9 @@ spec:
       terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
       - labelSelector:
+          matchExpressions:
+          - key: quorate.dev/surplus
+            operator: DoesNotExist
           matchLabels:
             app.kubernetes.io/component: tftp
             app.kubernetes.io/instance: boot
@@ -434,6 +437,9 @@ spec:
         topologyKey: kubernetes.io/hostname
         whenUnsatisfiable: DoNotSchedule
       - labelSelector:
+          matchExpressions:
+          - key: quorate.dev/surplus
+            operator: DoesNotExist
           matchLabels:
             app.kubernetes.io/component: tftp
             app.kubernetes.io/instance: boot

@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use base::error_chain;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PersistentVolumeClaim, Pod};
-use kube::api::ListParams;
+use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::GroupReconciler;
+use crate::apply::{Apply, is_gone};
 use crate::kinds::Group;
 use crate::memory::ResourceState;
+use crate::names::SURPLUS_LABEL;
 use crate::plan::{Action, Progress, nodes, placement};
 use crate::validate::Storage;
 
@@ -47,6 +50,22 @@ impl<K: Group> GroupReconciler<'_, K> {
             memory.placed = Some(Instant::now());
             self.plan.action = Action::Membership(transfer);
         }
+    }
+
+    /// Gives the [`SURPLUS_LABEL`] to the pods beyond `replicas`, and to no others.
+    pub(super) async fn mark_surplus(&self) -> Result<(), Apply> {
+        let api = Api::<Pod>::namespaced(self.context.shared.client.clone(), &self.group.names.namespace);
+        for pod in self.observed.pods.values() {
+            let is_surplus = self.group.names.ordinal(&pod.name) >= Some(self.group.replicas);
+            if is_surplus != pod.is_marked_surplus && !pod.is_terminating {
+                let patch = Patch::Merge(
+                    json!({"metadata": {"labels": {SURPLUS_LABEL: is_surplus.then_some("true")}}}),
+                );
+                let patched = api.patch(&pod.name, &PatchParams::default(), &patch).await;
+                is_gone(patched, || format!("labelling the pod {}", pod.name))?;
+            }
+        }
+        Ok(())
     }
 
     /// Deletes a pod only if another node is known to take it, with its volume.

@@ -9,7 +9,7 @@ use kube::api::{Api, DeleteParams, ListParams, LogParams};
 use kube::{Resource, ResourceExt as _};
 use operator_api::config::PROGRESS_PREFIX;
 use operator_api::membership::Initialization;
-use operator_api::resources::{QuorateRestore, RestorePhase};
+use operator_api::resources::{QuorateBackup, QuorateRestore, RestorePhase};
 use tokio::time::Instant;
 
 use super::{GroupReconciler, key_of};
@@ -23,7 +23,7 @@ use crate::observe::{self, GroupSecret};
 use crate::plan::backups::job::{self, Activity};
 use crate::plan::restore::{Switch, VolumeSet, is_vacating};
 use crate::plan::{Action, Progress, requeue};
-use crate::restores::{is_unfinished, report};
+use crate::restores::{WAIT_MAX, has_expired, is_unfinished, report};
 use crate::status::events;
 
 /// How often a restore's Job is polled.
@@ -70,6 +70,20 @@ impl<K: Group> GroupReconciler<'_, K> {
         Ok(POLL_INTERVAL)
     }
 
+    /// The restore with the archive's name of the backup, if it names a `QuorateBackup` of the group. A scheduled one has another.
+    async fn resolved(&self, restore: &QuorateRestore) -> Result<QuorateRestore, Apply> {
+        let mut restore = restore.clone();
+        if let Some(name) = &mut restore.spec.backup {
+            let found = self.api::<QuorateBackup>().get_opt(name).await;
+            let found = found.map_err(Apply::of(format!("reading the backup {name}")))?;
+            let own = found.filter(|found| found.spec.of == restore.spec.of);
+            if let Some(archived) = own.and_then(|own| own.status?.backup) {
+                *name = archived;
+            }
+        }
+        Ok(restore)
+    }
+
     /// Runs the Job, and leaves the group's volumes once that has succeeded.
     async fn prepare(
         &self,
@@ -88,6 +102,11 @@ impl<K: Group> GroupReconciler<'_, K> {
                 "a restore of this name has run before: a further one needs another name".to_owned(),
             ));
         }
+        if has_expired(restore, &observe::now()) {
+            return failed(&format!(
+                "the restore could not begin within {WAIT_MAX:#}: create it again if you still want it"
+            ));
+        }
         let Some(claim) = build::restore_claim(group, restore) else {
             return failed(&format!(
                 "{title} has no persistent volumes, which a restore needs to keep its data until it has succeeded"
@@ -104,7 +123,12 @@ impl<K: Group> GroupReconciler<'_, K> {
         };
         let claim = self.ensure(&claim).await?;
         let job = self
-            .ensure(&build::restore_job(group, spec, restore, &claim))
+            .ensure(&build::restore_job(
+                group,
+                spec,
+                &self.resolved(restore).await?,
+                &claim,
+            ))
             .await?;
         let pod = self.newest_pod(&job).await?;
         match job::end(&job) {
@@ -187,6 +211,14 @@ impl<K: Group> GroupReconciler<'_, K> {
                 self.hand_over(restore, &switch.other).await?;
             }
             report(client, restore, phase, &message).await?;
+        } else if phase.is_final() {
+            // The administrator may have meant to cancel it, and may still want that data.
+            let (name, template) = (&switch.name, &switch.other);
+            let note = format!(
+                "the restore {name} was deleted during its switch, so the unused claims {template}-{}-* stay until you delete them",
+                self.group.names.stateful_set()
+            );
+            self.publish(&events::warning("VolumesKept", &note)).await;
         }
         match phase.is_final() {
             true => {

@@ -158,9 +158,9 @@ fn obstacle(pod: &Pod) -> Option<String> {
             .flat_map(|status| status.conditions.iter().flatten());
         let scheduled = conditions.find(|condition| condition.type_ == "PodScheduled");
         let why = scheduled.and_then(|scheduled| scheduled.message.as_deref());
-        return Some(format!(
-            "it is not scheduled: {}",
-            why.unwrap_or("no scheduler responds")
+        return Some(why.map_or_else(
+            || "it waits for its volume, or for a scheduler".to_owned(),
+            |why| format!("it is not scheduled: {why}"),
         ));
     }
     containers(pod).find_map(|container| {
@@ -319,7 +319,7 @@ mod tests {
             (
                 &Pod::default(),
                 30,
-                Some("the backup's pod does not start: it is not scheduled: no scheduler responds"),
+                Some("the backup's pod does not start: it waits for its volume, or for a scheduler"),
             ),
             (&running, 1000, Some("Working")),
         ] {

@@ -24,6 +24,22 @@ fn template_changes_with_the_size() {
 }
 
 #[test]
+fn return_to_the_default_class_replaces_only_the_claims_that_have_left_it() {
+    use crate::plan::volumes::{Fate, fate};
+    let mut found = World::new(3).observed.stateful_set.unwrap();
+    found.volume_class = Some("fast".to_owned());
+    let fates = [("fast", false), ("usual", true)].map(|(class, is_outdated)| {
+        let volume = Volume {
+            class: Some(class.to_owned()),
+            is_outdated,
+            ..Volume::default()
+        };
+        fate(&service(serde_json::json!({})), &found, 0, &volume)
+    });
+    assert_eq!(fates, [Fate::Outdated, Fate::Stays]);
+}
+
+#[test]
 fn claim_is_outdated_only_by_a_change_of_the_resource() {
     use crate::plan::volumes::Fate::{Grows, Outdated, Stays};
     let found = World::new(3).observed.stateful_set.unwrap();
