@@ -180,11 +180,13 @@ fn health_probes_of_a_hub_cause_no_commit() -> anyhow::Result<()> {
         };
         eventually("the hub greets", DEADLINE, probe)?;
         machines.write("name", "value")?;
-        let before = machines.metric(1, "quorate_commit_index")?;
-        // As many as use up a block of session IDs.
-        (0..1024).try_for_each(|_| eventually("the hub greets", DEADLINE, probe))?;
-        ensure!(machines.metric(1, "quorate_commit_index")? == before);
-        Ok(())
+        // A new group commits a few entries of its own. Each round has as many probes as would use up a block of session IDs.
+        eventually("a round of probes causes no commit", DEADLINE, || {
+            let before = machines.metric(1, "quorate_commit_index")?;
+            (0..1024).try_for_each(|_| eventually("the hub greets", DEADLINE, probe))?;
+            ensure!(machines.metric(1, "quorate_commit_index")? == before);
+            Ok(())
+        })
     })
 }
 
