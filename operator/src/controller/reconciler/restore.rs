@@ -143,8 +143,18 @@ impl<K: Group> GroupReconciler<'_, K> {
             }
             Some(true) => {}
         }
+        self.begin_switch(restore, &claim, secret).await
+    }
+
+    /// Decides that the group runs on the `claim` that the Job has filled.
+    async fn begin_switch(
+        &self,
+        restore: &QuorateRestore,
+        claim: &PersistentVolumeClaim,
+        secret: &mut GroupSecret,
+    ) -> Result<(RestorePhase, String), Apply> {
         // From here on, deleting the restore must not delete this volume.
-        apply::volumes::give(&self.api(), &claim, None).await?;
+        apply::volumes::give(&self.api(), claim, None).await?;
         let volumes = secret.volumes.switched(
             restore,
             claim.uid().unwrap_or_default(),
@@ -152,7 +162,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         );
         let asked = Initialization::Asked {
             group_id: uuid::Uuid::new_v4().to_string(),
-            member: group.names.pod(0),
+            member: self.group.names.pod(0),
         };
         self.record(secret, (volumes, asked)).await?;
         let note = format!(

@@ -27,6 +27,9 @@ pub(super) struct Args {
     /// Restore only the data, and not the group's configuration in the backup. The members then run from their files.
     #[arg(long, requires = "data_dir")]
     restore_without_config: bool,
+    /// The `QuorateRestore` that this command runs for.
+    #[arg(long, value_name = "NAME/UID", env = RESTORE_VARIABLE, hide = true)]
+    restore_object: Option<String>,
 }
 
 pub(super) async fn run(
@@ -53,8 +56,8 @@ pub(super) async fn run(
             .and_then(|own| Some(own.continuous_backup.clone()?.archive));
         selection.set_group_keys(&keys);
     }
-    let once = match (&selection, std::env::var(RESTORE_VARIABLE)) {
-        (Some(selection), Ok(object)) => Some(RestoreOnce::begin(&selection.from.archive, &object).await?),
+    let once = match (&selection, &args.into.restore_object) {
+        (Some(selection), Some(object)) => Some(RestoreOnce::begin(&selection.from.archive, object).await?),
         _ => None,
     };
     let before = Staging::inspect(data_dir)?;
@@ -103,6 +106,16 @@ pub(super) async fn run(
         }
         staging.finish(&staged)?;
     }
+    report(args, data_dir, before, staged)
+}
+
+/// Says what has changed in `data_dir`, or would change.
+fn report(
+    args: &RestoreArgs,
+    data_dir: &Path,
+    before: Option<Staged>,
+    staged: Staged,
+) -> anyhow::Result<ExitCode> {
     let changes = Changes::new(args.check, args.local.json);
     if before.as_ref() != Some(&staged) {
         let (of, from) = (data_dir.display().to_string(), before.map(|before| before.backup));
