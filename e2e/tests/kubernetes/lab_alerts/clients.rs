@@ -91,10 +91,13 @@ fn alerts_fire_on_tokens_that_cannot_be_read_and_on_a_group_that_runs_twice() ->
             &json!({"tokens": [{"name": "app", "token": "app-0123456789abcdef", "access": "write"}]}),
         );
         let access = json!({"tokens": {"secretRef": {"name": "access"}}});
-        let kv = Setup::kv().members(1).fields(access).pods(space, "kv")?;
+        let kv = Setup::kv().members(3).fields(access).pods(space, "kv")?;
         kv.await_settled()?;
 
-        // The copy's member has the same name, kv-0.
+        // The copy's leader is kv-0, and the alert counts each name once.
+        if kv.leader()? == "kv-0" {
+            kv.transfer()?;
+        }
         let copy = Setup::kv().members(1).local()?;
         let prometheus = Prometheus::start_with(space, &operator, &[copy.admin_port(0)])?;
         prometheus.await_alert("QuorateTwoLeaders")?;
