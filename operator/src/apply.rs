@@ -580,7 +580,8 @@ impl ActionExecutor<'_> {
             volumes::delete_stateful_set(self.client, self.group, &set.uid, PropagationPolicy::Background)
                 .await?;
         }
-        // No client is served meanwhile. A member that runs on behind a partition cannot join the next group.
+        // No client is served until these pods are gone, and a node that is down never confirms that, so overdue ones are
+        // deleted by force. A member that still runs behind a partition cannot join the restored group.
         for pod in &self.observed.leaving_pods {
             let seconds = if pod.is_overdue { 0 } else { VACATE_SECONDS };
             self.delete_pod_within(&pod.name, &pod.uid, Some(seconds)).await?;

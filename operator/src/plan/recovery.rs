@@ -14,8 +14,8 @@ pub(crate) fn lost_quorum(group: &Validated, observed: &Observed) -> Option<Stri
     }
 }
 
-/// Advice on replacing a member that is unreachable or whose pod has no node, as a suffix for a message. Empty if the
-/// group has no leader, because a recovery may then need the member's volume.
+/// Advice on a member that is unreachable or whose pod has no node, as a suffix for a message. It suggests no replacement
+/// for an unbound claim, or while the group has no leader, because a recovery may then need the member's volume.
 pub(crate) fn lost_node(group: &Validated, observed: &Observed, member: &str) -> String {
     if let Some(unbound) = observed
         .volumes

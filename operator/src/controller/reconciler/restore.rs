@@ -70,7 +70,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         Ok(POLL_INTERVAL)
     }
 
-    /// The restore with the archive's name of the backup, if it names a `QuorateBackup` of the group. A scheduled one has another.
+    /// Replaces the name of a `QuorateBackup` in `spec.backup` with its name in the archive. The two differ for a scheduled backup.
     async fn resolved(&self, restore: &QuorateRestore) -> Result<QuorateRestore, Apply> {
         let mut restore = restore.clone();
         if let Some(name) = &mut restore.spec.backup {
