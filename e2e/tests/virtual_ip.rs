@@ -8,13 +8,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::clock::now;
-use net::address::{Addresses, Reports};
+use net::address::{Addresses, Reports, Right};
 use tokio::sync::{oneshot, watch};
 
 /// Environment variable that makes a copy of this test binary act as a member. It holds the member's virtual IPs, such
@@ -206,19 +206,23 @@ fn member() -> anyhow::Result<()> {
         Ok(()) => println!("checked: all is well"),
         Err(obstacle) => println!("checked: {obstacle}"),
     }
-    let may_hold = Arc::new(AtomicBool::new(false));
+    let right = Arc::new(parking_lot::Mutex::new(Right::None));
     let (leads, led) = watch::channel(None);
     let (held, holds) = watch::channel(Vec::new());
     let (alarm, alarms) = watch::channel(None);
     let (stop, stopped) = oneshot::channel::<()>();
-    let lease = Arc::clone(&may_hold);
+    let lease = Arc::clone(&right);
     std::thread::spawn(move || {
         for (term, order) in (1..).zip(std::io::stdin().lines().map_while(Result::ok)) {
             if order == "stop" {
                 break;
             }
-            may_hold.store(order == "lead", Ordering::SeqCst);
-            leads.send_replace((order != "follow").then_some(term));
+            *right.lock() = match order.as_str() {
+                "lead" => Right::Valid,
+                "lapse" => Right::Lapsed,
+                _ => Right::None,
+            };
+            leads.send_replace((order != "follow" && order != "lapse").then_some(term));
         }
         drop(stop);
         // Keep the sender alive, because dropping it would stop the member.
@@ -231,15 +235,20 @@ fn member() -> anyhow::Result<()> {
     runtime.block_on(async {
         let until = async { drop(stopped.await) };
         let asked = AtomicUsize::new(1);
-        let may_hold = move || {
+        let right = move || {
             let times = asked.fetch_add(1, Ordering::Relaxed);
             if times.is_multiple_of(10) {
                 println!("asked {times} times");
             }
-            lease.load(Ordering::SeqCst)
+            *lease.lock()
         };
-        let follows =
-            net::address::follow_reporting(addresses, led, may_hold, Reports { held, alarm }, until);
+        let follows = net::address::follow(
+            watch::channel(addresses).1,
+            led,
+            right,
+            Reports { held, alarm },
+            until,
+        );
         tokio::join!(follows, print("holds", holds), print("alarm", alarms));
     });
     Ok(())
@@ -447,6 +456,26 @@ fn own_address_that_came_after_the_virtual_ip_outlasts_it() -> anyhow::Result<()
         first.stop()?;
         gone("first", IPV4)?;
         ensure!(on("first", "10.0.0.11/24")?.is_some());
+        Ok(())
+    })
+}
+
+#[test]
+fn address_outlasts_a_lapse_of_the_lease_until_it_expires() -> anyhow::Result<()> {
+    isolated(|| {
+        let mut first = Member::start("first", IPV4)?;
+        let ordered = now();
+        first.order("lead")?;
+        first.says("holds [10")?;
+        first.order("lapse")?;
+        first.says("this machine released a virtual IP")?;
+        // It was renewed after the first order, and lasts a second.
+        ensure!(
+            ordered.elapsed() >= Duration::from_secs(1),
+            "{:?}",
+            ordered.elapsed()
+        );
+        ensure!(on("first", IPV4)?.is_none());
         Ok(())
     })
 }

@@ -4,6 +4,7 @@ mod sick;
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::thread::{scope, sleep};
@@ -19,7 +20,7 @@ use operator_api::ServiceKind;
 
 use crate::members::DEPLOYED;
 use crate::page::ResultWriter;
-use crate::report::write_json;
+use crate::report::{percentile, write_json};
 use crate::results::{Layout, OURS, Results};
 
 /// The requests before the kill, and again after the pause, and the time between two.
@@ -41,9 +42,12 @@ pub(crate) struct Arguments {
     /// The round trips between members, in milliseconds.
     #[arg(long, value_delimiter = ',', default_value = "1,100,500")]
     round_trips: Vec<u64>,
-    /// Measures only the cases with one sick member.
-    #[arg(long)]
-    only_sick: bool,
+    /// Measures only the cases whose names contain this text. May be repeated.
+    #[arg(long, value_name = "TEXT")]
+    only: Vec<String>,
+    /// The kills in each case without a sick member. The pause is their median.
+    #[arg(long, default_value = "1")]
+    kills: NonZeroUsize,
     /// The [`Trial`] that this process runs in namespaces of its own, as JSON.
     #[arg(long, hide = true)]
     trial: Option<String>,
@@ -79,6 +83,7 @@ struct Trial {
     /// `None` is etcd.
     service: Option<ServiceKind>,
     condition: Condition,
+    kills: usize,
     etcd: PathBuf,
     outcome: PathBuf,
 }
@@ -96,12 +101,13 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         }
     }
     conditions.push(("starved CPUs".to_owned(), Condition::Starved));
-    conditions.retain(|_| !arguments.only_sick);
     conditions.extend(sick::CASES.map(|(name, sickness)| (name.to_owned(), Condition::Sick(sickness))));
+    let is_wanted = |name: &str| arguments.only.iter().any(|text| name.contains(text));
+    conditions.retain(|(name, _)| arguments.only.is_empty() || is_wanted(name));
     let note = format!("{DEPLOYED} etcd's used no TLS.");
     let mut results = Results::new(Layout::Grid, note);
     for (name, condition) in conditions {
-        let outcomes = outcomes(condition)?;
+        let outcomes = outcomes(condition, arguments.kills.get())?;
         println!("{name}: {outcomes:.2?}");
         for (server, outcome) in SERVERS.into_iter().zip(outcomes) {
             let (server, service) = if server == "etcd" {
@@ -120,13 +126,14 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 /// Measures all servers at the same time, so that they meet the same machine.
-fn outcomes(condition: Condition) -> anyhow::Result<Vec<Outcome>> {
+fn outcomes(condition: Condition, kills: usize) -> anyhow::Result<Vec<Outcome>> {
     let (place, etcd) = (tempfile::tempdir()?, e2e::etcd::programs()?.join("etcd"));
     let measure = &|server: &str| -> anyhow::Result<Outcome> {
         let service = serde_json::from_value(server.into()).ok();
         let trial = Trial {
             service,
             condition,
+            kills,
             etcd: etcd.clone(),
             outcome: place.path().join(server),
         };
@@ -160,26 +167,20 @@ impl Trial {
         let mut machines = Setup::of(self.service.unwrap_or(ServiceKind::Kv))
             .client_network()
             .connect()?;
-        let delays = match self.condition {
-            Condition::Delayed(delays) => Some(delays.map(Duration::from_millis)),
-            _ => None,
-        };
-        let _links = delays
+        let _links = self
+            .delays()
             .map(|[_, round_trip]| slow_links(&machines, round_trip))
             .transpose()?;
         let mut throttles = Vec::new();
         for number in 1..=3 {
-            self.start(&mut machines, number, delays.map(|[flush, _]| flush))?;
-            throttles.push(Throttle::start(
-                Some(machines.agent(number)?.pid()).filter(|_| matches!(self.condition, Condition::Starved)),
-            ));
+            throttles.push(self.start_slow(&mut machines, number)?);
             // The members are not paused in step.
             sleep(Duration::from_millis(67));
         }
         let mut outcome = Outcome::default();
         let measured = match self.condition {
             Condition::Sick(sickness) => self.fail_over_sick(&mut machines, sickness, &mut outcome),
-            _ => self.fail_over(&mut machines, &mut outcome),
+            _ => self.fail_over(&mut machines, &mut throttles, &mut outcome),
         };
         if let Err(error) = measured {
             eprintln!(
@@ -191,24 +192,47 @@ impl Trial {
         Ok(outcome)
     }
 
-    fn fail_over(&self, machines: &mut Machines, outcome: &mut Outcome) -> anyhow::Result<()> {
-        let follower = eventually_slowly("the group serves", START_MAX, || {
-            let leader = self.leader(machines)?;
-            if self.service == Some(ServiceKind::Tftp) {
-                machines.at(leader).client()?.write("file", "content")?;
-            }
-            self.request(machines, leader % 3 + 1).map(|()| leader % 3 + 1)
-        })?;
-        outcome.served = served(&|| self.request(machines, follower)) / 2.0;
-        let leader = eventually_slowly("a member leads", PAUSE_MAX, || self.leader(machines))?;
-        machines.agent(leader)?.signal(rustix::process::Signal::KILL)?;
-        let request = || self.request(machines, leader % 3 + 1);
-        outcome.pause_seconds = Some(
-            pause(&request)
-                .context("no request succeeds after the kill")?
-                .as_secs_f64(),
-        );
-        outcome.served += served(&request) / 2.0;
+    /// The delay of a flush, and the round trip.
+    fn delays(&self) -> Option<[Duration; 2]> {
+        match self.condition {
+            Condition::Delayed(delays) => Some(delays.map(Duration::from_millis)),
+            _ => None,
+        }
+    }
+
+    fn start_slow(&self, machines: &mut Machines, number: usize) -> anyhow::Result<Throttle> {
+        self.start(machines, number, self.delays().map(|[flush, _]| flush))?;
+        let is_starved = matches!(self.condition, Condition::Starved);
+        Ok(Throttle::start(
+            Some(machines.agent(number)?.pid()).filter(|_| is_starved),
+        ))
+    }
+
+    fn fail_over(
+        &self,
+        machines: &mut Machines,
+        throttles: &mut [Throttle],
+        outcome: &mut Outcome,
+    ) -> anyhow::Result<()> {
+        let (mut pauses, halves) = (Vec::new(), 2.0 * self.kills as f64);
+        for _ in 0..self.kills {
+            let follower = eventually_slowly("the group serves", START_MAX, || {
+                let leader = self.leader(machines)?;
+                if self.service == Some(ServiceKind::Tftp) {
+                    machines.at(leader).client()?.write("file", "content")?;
+                }
+                self.request(machines, leader % 3 + 1).map(|()| leader % 3 + 1)
+            })?;
+            outcome.served += served(&|| self.request(machines, follower)) / halves;
+            let leader = eventually_slowly("a member leads", PAUSE_MAX, || self.leader(machines))?;
+            machines.agent(leader)?.signal(rustix::process::Signal::KILL)?;
+            let request = || self.request(machines, leader % 3 + 1);
+            pauses.push(pause(&request).context("no request succeeds after the kill")?);
+            outcome.served += served(&request) / halves;
+            throttles[leader - 1] = self.start_slow(machines, leader)?;
+        }
+        eprintln!("{:?} paused for {pauses:.2?}", self.service);
+        outcome.pause_seconds = percentile(&pauses, 0.5).map(|pause| pause.as_secs_f64());
         Ok(())
     }
 

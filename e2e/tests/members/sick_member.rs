@@ -89,6 +89,39 @@ fn member_that_is_cut_off_sends_clients_to_the_others() -> anyhow::Result<()> {
 }
 
 #[test]
+fn member_that_is_cut_off_ends_native_watches_unless_they_block() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        let leader = machines.await_whole()?;
+        let follower = leader % 3 + 1;
+        curl(url(leader, "/v1/kv/a")).put("1").text()?;
+        let native = |name: &str, mut command: std::process::Command, arguments: &[&str]| {
+            command.args(arguments);
+            Process::start(name, command, machines.scratch().join(name))
+        };
+        let stream = |query: &str| curl(url(follower, &format!("/v1/watch/?from=1{query}"))).command();
+        let mut leaves = native("leaves", stream(""), &["-N"])?;
+        let stays = native("stays", stream("&blocking=true"), &["-N"])?;
+        let both = [follower, leader].map(|member| format!("--endpoint={}", url(member, "")));
+        let ours = std::process::Command::new(e2e::program::agent()?);
+        let resumes = native(
+            "resumes",
+            ours,
+            &["kv", &both[0], &both[1], "watch", "--from=1", ""],
+        )?;
+        for watch in [&leaves, &stays] {
+            watch.await_output("event: put")?;
+        }
+        resumes.await_output("a")?;
+        cut_off(machines, follower)?;
+        leaves.wait(DEADLINE)?;
+        curl(url(leader, "/v1/kv/later")).put("1").text()?;
+        resumes.await_output("later")?;
+        machines.unblock(follower)?;
+        stays.await_output("later").map(drop)
+    })
+}
+
+#[test]
 fn member_that_catches_up_grants_no_lock_that_has_moved_on() -> anyhow::Result<()> {
     Setup::kv().on_machines(|machines| {
         let leader = machines.await_whole()?;

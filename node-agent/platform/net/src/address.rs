@@ -21,6 +21,8 @@
 //! machine. Each renewal is visible to tools such as `ip monitor`. Fewer renewals would need a longer TTL, or would let
 //! a busy leader lose its address.
 //!
+//! A leader whose lease lapses lets its addresses expire in the same way, so a late heartbeat does not make them flap.
+//!
 //! Until the old address expires, two machines respond for it, and neighbours may cache either MAC address. The new
 //! leader therefore announces it again after that time, and then every ten seconds.
 
@@ -124,30 +126,18 @@ pub fn received_frames(addresses: &Addresses) -> Result<Vec<u64>, Obstacle> {
     addresses.networks().iter().map(count).collect()
 }
 
-/// Holds the virtual IPs on this machine while its member leads, and removes them when it stops leading. Errors are
-/// logged once and retried.
-///
-/// `leads` is the Raft term in which this member leads, or `None`. `may_hold` returns whether the member leads with a
-/// valid lease right now; this module's thread calls it before each step. `held` receives the addresses that the machine
-/// has.
-///
-/// Ends after removing the addresses, when `until` resolves or the sender of `leads` is dropped. If the future is
-/// dropped earlier, the addresses are removed a moment later.
-///
-/// At the start it removes addresses left by a killed process. Two members of one group on the same machine would
-/// therefore take the addresses from each other, for up to 250 ms.
-pub async fn follow(
-    addresses: Addresses,
-    leads: watch::Receiver<Option<u64>>,
-    may_hold: impl Fn() -> bool + Send + 'static,
-    held: watch::Sender<Vec<IpNet>>,
-    until: impl Future<Output = ()>,
-) {
-    let alarm = watch::Sender::default();
-    follow_reporting(addresses, leads, may_hold, Reports { held, alarm }, until).await;
+/// A member's present right to the virtual IPs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Right {
+    /// It leads with a valid lease.
+    Valid,
+    /// It still leads, but its lease has expired. Its addresses are neither renewed nor removed, as if the process had stalled.
+    Lapsed,
+    /// It does not lead.
+    None,
 }
 
-/// Where [`follow_reporting`] publishes its state.
+/// Where [`follow`] publishes its state.
 #[derive(Debug, Default)]
 pub struct Reports {
     /// The addresses that this machine has.
@@ -157,27 +147,24 @@ pub struct Reports {
     pub alarm: watch::Sender<Option<String>>,
 }
 
-/// Holds the virtual IPs like [`follow`], and also publishes an alarm when clients may not reach the leader at them.
-pub async fn follow_reporting(
-    addresses: Addresses,
-    leads: watch::Receiver<Option<u64>>,
-    may_hold: impl Fn() -> bool + Send + 'static,
-    reports: Reports,
-    until: impl Future<Output = ()>,
-) {
-    follow_changing(watch::channel(addresses).1, leads, may_hold, reports, until).await;
-}
-
-/// Like [`follow_reporting`], for virtual IPs that may be reconfigured. A change takes effect within 250 ms, and does
-/// not interrupt the addresses that stay.
-pub async fn follow_changing(
+/// Holds the virtual IPs on this machine while its member leads, and removes them when it stops leading. Errors are
+/// logged once and retried. A change of `addresses` takes effect within 250 ms, and does not interrupt those that stay.
+///
+/// `leads` is the Raft term in which this member leads, or `None`. This module's thread calls `right` before each step.
+///
+/// Ends after removing the addresses, when `until` resolves or the sender of `leads` is dropped. If the future is
+/// dropped earlier, the addresses are removed a moment later.
+///
+/// At the start it removes addresses left by a killed process. Two members of one group on the same machine would
+/// therefore take the addresses from each other, for up to 250 ms.
+pub async fn follow(
     addresses: watch::Receiver<Addresses>,
     mut leads: watch::Receiver<Option<u64>>,
-    may_hold: impl Fn() -> bool + Send + 'static,
+    right: impl Fn() -> Right + Send + 'static,
     reports: Reports,
     until: impl Future<Output = ()>,
 ) {
-    let holder = Holder::new(addresses, leads.clone(), may_hold, reports);
+    let holder = Holder::new(addresses, leads.clone(), right, reports);
     // Capacity 1 is enough, because the thread re-reads all state when it wakes up.
     let (tell, told) = mpsc::sync_channel(1);
     let holding = tokio::task::spawn_blocking(move || holder.run(&told));

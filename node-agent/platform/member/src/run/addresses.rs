@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use base::error_chain;
-use net::address::{Addresses, Obstacle, Reports};
+use net::address::{Addresses, Obstacle, Reports, Right};
 use operator_api::MemberConfig;
 use operator_api::config::{Deployment, POD_USER};
 use prometheus::IntGauge;
@@ -97,11 +97,15 @@ async fn hold(
     let (addresses, claims, health) = (watch::Sender::new(first), watch::Sender::new(None), node.health());
     let (mut alarms, lease, is_last) = (reports.alarm.subscribe(), node.lease(), last.is_serving());
     let held = reports.held.subscribe();
-    let may_hold = move || lease.is_valid() || is_last();
-    let follow = net::address::follow_changing(
+    let right = move || match (lease.is_valid() || is_last(), lease.has_lapsed()) {
+        (true, _) => Right::Valid,
+        (false, true) => Right::Lapsed,
+        (false, false) => Right::None,
+    };
+    let follow = net::address::follow(
         addresses.subscribe(),
         claims.subscribe(),
-        may_hold,
+        right,
         reports,
         stop.requested(),
     );

@@ -10,17 +10,20 @@ use ipnet::IpNet;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::address::Reports;
 use crate::address::addresses::Addresses;
 use crate::address::announcement::Announcing;
 use crate::address::duplicate::{Probing, Step};
 use crate::address::kernel::{self, Kernel, Probe};
 use crate::address::plan::{Interface, Machine, Obstacle, left_over, plan};
 use crate::address::virtual_mac::MacvlanInterface;
+use crate::address::{Reports, Right};
 
 /// Interval between renewals of a virtual IP's one-second TTL. Linux removes the address no earlier than 0.98 s after a
 /// renewal (`ADDRCONF_TIMER_FUZZ_MINUS`), so this thread may be up to 0.7 s late.
 const RENEWAL: Duration = Duration::from_millis(250);
+
+/// For how long the kernel keeps a virtual IP that is not renewed.
+const TTL: Duration = Duration::from_secs(1);
 
 /// If reading the machine's state took this long, the kernel may have expired an address meanwhile, so the state is
 /// read again.
@@ -29,12 +32,14 @@ const STALL_MIN: Duration = Duration::from_millis(500);
 /// Polling interval while a new leader waits for its leader lease, which takes milliseconds.
 const LEASE_POLL: Duration = Duration::from_millis(50);
 
-pub(crate) struct Holder<MayHold> {
+pub(crate) struct Holder<R> {
     addresses: Addresses,
     /// The configured addresses, which [`Holder::reconfigure`] copies into `addresses`.
     wanted: watch::Receiver<Addresses>,
     leads: watch::Receiver<Option<u64>>,
-    may_hold: MayHold,
+    right: R,
+    /// When the virtual IPs were last added or renewed.
+    renewed: Option<Instant>,
     reports: Reports,
     virtual_ips: Vec<VirtualIp>,
     /// Raft term in which the virtual IPs were last added or renewed.
@@ -63,11 +68,11 @@ struct Assignment {
     probe: Option<Probe>,
 }
 
-impl<MayHold: Fn() -> bool> Holder<MayHold> {
+impl<R: Fn() -> Right> Holder<R> {
     pub(crate) fn new(
         wanted: watch::Receiver<Addresses>,
         leads: watch::Receiver<Option<u64>>,
-        may_hold: MayHold,
+        right: R,
         reports: Reports,
     ) -> Self {
         let addresses = wanted.borrow().clone();
@@ -81,7 +86,8 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
             addresses,
             wanted,
             leads,
-            may_hold,
+            right,
+            renewed: None,
             reports,
             term: None,
             is_released: false,
@@ -107,7 +113,10 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
     /// Does the work that is due. Returns the time until the next run, or `None` to wait for a change of leader.
     fn look(&mut self) -> Option<Duration> {
         self.reconfigure();
-        let pause = self.hold();
+        let lingers = |holder: &Self| {
+            (holder.right)() != Right::None && holder.renewed.is_some_and(|renewed| now() - renewed < TTL)
+        };
+        let pause = self.hold().or_else(|| lingers(self).then_some(LEASE_POLL));
         if pause.is_none() {
             self.release();
         }
@@ -161,7 +170,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
     /// It checks the lease before each step, because an announcement from a process that stalled meanwhile would draw
     /// clients away from the new leader.
     fn hold(&mut self) -> Option<Duration> {
-        let may_hold = || (self.may_hold)().then_some(());
+        let may_hold = || ((self.right)() == Right::Valid).then_some(());
         may_hold()?;
         self.is_released = false;
         let term = *self.leads.borrow();
@@ -178,6 +187,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         }
         match around {
             Ok((mut kernel, machine)) => {
+                self.renewed = Some(now());
                 for ip in &mut self.virtual_ips {
                     may_hold()?;
                     let own = self.addresses.has_own_hardware();
@@ -231,7 +241,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
             }
         }
         self.known.clear();
-        self.untaken = None;
+        (self.untaken, self.renewed) = (None, None);
     }
 }
 

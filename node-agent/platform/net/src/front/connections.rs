@@ -93,7 +93,7 @@ impl<P: Serve> Connections<P> {
         }
     }
 
-    /// Accepts connections on the leader's port whenever this member is the leader. Never returns.
+    /// Accepts connections on the leader's port whenever this member is the leader, also while its lease has lapsed. Never returns.
     ///
     /// `passed` is a listening socket for that port which all members share. While there is no leader, connections wait
     /// in its backlog. They must not wait long: clients need a response, and an abandoned request must not be executed
@@ -106,9 +106,9 @@ impl<P: Serve> Connections<P> {
         let address = port.address();
         loop {
             match port.turn(|| Listener::open(address, passed)).await {
-                Turn::Lead { socket, .. } => tokio::select! {
+                Turn::Lead { term, socket } => tokio::select! {
                     () = self.accept(&socket) => {}
-                    () = port.changed() => {}
+                    () = port.left_office(term) => {}
                 },
                 Turn::Follow { .. } => tokio::select! {
                     () = self.accept_waiting(passed) => {}

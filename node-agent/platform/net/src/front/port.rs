@@ -213,6 +213,23 @@ impl<S: State> LeaderPort<S> {
         }
     }
 
+    /// Resolves when this member no longer leads `term`. Unlike [`LeaderPort::changed`], it outlasts a lapse of the lease, so
+    /// that a slow leader refuses no connection. Clients are still routed to it only while the lease is valid.
+    pub async fn left_office(&mut self, term: u64) {
+        let mut office = self.replica.office();
+        let left = async {
+            drop(
+                office
+                    .wait_for(|office| *office != Leadership::Leader { term })
+                    .await,
+            )
+        };
+        tokio::select! {
+            () = self.report_term() => {}
+            () = left => {}
+        }
+    }
+
     fn set_open(&mut self, term: Option<u64>) {
         if term.is_some() || self.is_open {
             self.replica.set_listening(term);

@@ -41,15 +41,17 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
     let (mut timer, mut hold_down) = (HandoverTimer::default(), HoldDown::default());
     let (mut pausing, pauses) = (Pausing::default(), &running.delays.pauses);
     loop {
-        let (now, leads) = (
-            Instant::now(),
-            role.borrow_and_update().state == ServerState::Leader,
-        );
+        // The clock is read after the role, so that it shows a pause that has changed the role.
+        let leads = role.borrow_and_update().state == ServerState::Leader;
+        let now = Instant::now();
         if hold_down.ends(now) {
             member.eligibility.hold_down(false);
             member.health.well(HEALTH_PART);
         }
-        let ceiling = pausing.ceiling(leads, pauses.last_end(), pauses.recurring(now).is_some(), now);
+        if running.lease.is_valid() {
+            pausing.confirm(now);
+        }
+        let ceiling = pausing.ceiling(leads, pauses.last_end(now), pauses.recurring(now).is_some(), now);
         member.eligibility.set_ceiling(ceiling);
         match ceiling {
             Rank::Unable => member.health.trouble(

@@ -12,8 +12,6 @@ use crate::contract::eligibility::Rank;
 const HOLD_DOWN_MIN: Duration = Duration::from_secs(30);
 /// The longest hold-down. A member that has not failed for this long starts with [`HOLD_DOWN_MIN`] again.
 pub(super) const HOLD_DOWN_MAX: Duration = Duration::from_secs(600);
-/// A leader learns of its successor within this time after the pause that has cost it its term.
-const DEPOSED_WITHIN: Duration = Duration::from_secs(1);
 /// After a pause of the whole host, the followers' reports of it arrive within this time.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(1);
 
@@ -58,12 +56,19 @@ impl HoldDown {
 #[derive(Debug, Default)]
 pub(super) struct Pausing {
     hold_down: HoldDown,
-    has_led: bool,
+    /// On a leader: when it last had a valid lease, or else when it was elected. A pause has ended its term if it has not
+    /// had a lease since, however long it takes to learn of its successor.
+    confirmed: Option<Instant>,
     holds_back_since: Option<Instant>,
     has_given_up: bool,
 }
 
 impl Pausing {
+    /// Records that this leader has a valid lease.
+    pub(super) fn confirm(&mut self, now: Instant) {
+        self.confirmed = self.confirmed.map(|_| now);
+    }
+
     /// Records whether the other voters would be quicker without this leader.
     pub(super) fn sample(&mut self, holds_group_back: bool, now: Instant) {
         self.holds_back_since = holds_group_back.then(|| self.holds_back_since.unwrap_or(now));
@@ -84,8 +89,11 @@ impl Pausing {
             self.hold_down.extend(paused);
         }
         self.hold_down.ends(now);
-        let has_just_paused = paused.is_some_and(|paused| now - paused <= DEPOSED_WITHIN);
-        if std::mem::replace(&mut self.has_led, leads) && !leads && (self.has_given_up || has_just_paused) {
+        if leads {
+            self.confirmed.get_or_insert(now);
+        } else if let Some(confirmed) = self.confirmed.take()
+            && (self.has_given_up || paused > Some(confirmed))
+        {
             let steady_for = self.hold_down.begin(now);
             info!(
                 ?steady_for,
@@ -123,9 +131,9 @@ mod tests {
         let (start, mut pausing, mut leads) = (Instant::now(), Pausing::default(), true);
         let at = |second| start + Duration::from_secs(second);
         pausing.ceiling(leads, None, false, start);
-        let losses = (0..3600).filter(|second| {
-            let loses = leads && second % period == 0;
-            let paused = Some(at(second - second % period));
+        let losses = (1..=3600).filter(|second| {
+            let loses = leads && (second - 1) % period == 0;
+            let paused = Some(at(second - (second - 1) % period));
             leads = pausing.ceiling(leads && !loses, paused, false, at(*second)) == Rank::FIRST;
             loses
         });
@@ -159,11 +167,19 @@ mod tests {
     }
 
     #[test]
-    fn leader_that_hands_over_long_after_a_pause_keeps_its_rank() {
-        let (start, mut pausing) = (Instant::now(), Pausing::default());
-        let ranks = [(0, true), (5, false)].map(|(second, leads)| {
-            pausing.ceiling(leads, Some(start), false, start + Duration::from_secs(second))
-        });
-        assert_eq!(ranks, [Rank::FIRST; 2]);
+    fn former_leader_comes_last_only_if_it_had_no_lease_after_its_pause() {
+        for (has_lease_again, rank) in [(true, Rank::FIRST), (false, Rank::LAST)] {
+            for learns_after in [0, 1, 20].map(Duration::from_secs) {
+                let (start, mut pausing) = (Instant::now(), Pausing::default());
+                let resumed = start + Duration::from_secs(2);
+                pausing.ceiling(true, None, false, start);
+                if has_lease_again {
+                    pausing.confirm(resumed);
+                }
+                pausing.ceiling(true, Some(resumed), false, resumed);
+                let deposed = pausing.ceiling(false, Some(resumed), false, resumed + learns_after);
+                assert_eq!(deposed, rank, "after {learns_after:?}");
+            }
+        }
     }
 }

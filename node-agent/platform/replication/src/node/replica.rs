@@ -369,6 +369,12 @@ impl<S: State> Replica<S> {
         self.state.read(read)
     }
 
+    /// Like [`Replica::local`], for a status or a metric. It is `None` while a large state is replaced by a snapshot, which
+    /// `local` waits for.
+    pub fn glance<T>(&self, read: impl FnOnce(&S) -> T) -> Option<T> {
+        self.state.glance(read)
+    }
+
     /// Waits until every applied entry and the commit index are on this member's disk. After a restart the member then
     /// shows at least this state, even without a quorum. Without this call, a member that restarts after a power
     /// failure and has no quorum may not show the entries applied in its last 200 ms.

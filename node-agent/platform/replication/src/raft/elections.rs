@@ -184,16 +184,9 @@ pub(crate) async fn lead(running: Running, rests_when_idle: bool) -> OrStopped<(
             role.borrow_watched().membership_config.clone(),
             running.identity.node_id,
         );
-        let could_lead = |voter| {
-            running
-                .capabilities
-                .rank_of(voter, PROMISE_MAX)
-                .is_some_and(Rank::is_able)
-        };
-        let has_successor = members
-            .membership()
-            .voter_ids()
-            .any(|voter| voter != me && could_lead(voter));
+        let others = members.membership().voter_ids().filter(|voter| *voter != me);
+        let has_successor =
+            has_successor(others.filter_map(|voter| running.capabilities.rank_of(voter, PROMISE_MAX)));
         delays.adapt(
             (term, me),
             members.membership().get_joint_config(),
@@ -227,6 +220,13 @@ fn sends_heartbeats(unheard: Duration, phase: Duration) -> bool {
     (unheard.as_nanos() / phase.as_nanos()).is_multiple_of(2)
 }
 
+/// Whether the group could do better without a leader that pauses, by the ranks of the other voters. If one of them is unable too,
+/// the cause is rather a load that any leader would meet, and each further election would only add to it.
+fn has_successor(ranks: impl Iterator<Item = Rank>) -> bool {
+    let ranks = Vec::from_iter(ranks);
+    ranks.iter().any(|rank| rank.is_able()) && !ranks.contains(&Rank::Unable)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -245,5 +245,17 @@ mod tests {
         let factors = [5, 6, 6, 7, 7, 40, 41, 42, 43, 44, 45].map(|term| backoff.factor(term, 5));
         assert_eq!(factors, [1, 1, 1, 2, 2, 4, 8, 16, 32, 64, 64]);
         assert_eq!([45, 46, 47].map(|term| backoff.factor(term, 45)), [1, 1, 2]);
+    }
+
+    #[test]
+    fn pausing_leader_makes_way_only_while_no_other_voter_is_unable() {
+        for (others, expected) in [
+            ([Rank::FIRST, Rank::Witness], true),
+            ([Rank::LAST, Rank::LAST], true),
+            ([Rank::FIRST, Rank::Unable], false),
+            ([Rank::Witness, Rank::Witness], false),
+        ] {
+            assert_eq!(has_successor(others.into_iter()), expected, "{others:?}");
+        }
     }
 }

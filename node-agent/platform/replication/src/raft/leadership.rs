@@ -57,10 +57,20 @@ impl Lease {
     /// Whether this member is the leader, is in contact with a quorum, and has not started a leadership transfer.
     #[must_use]
     pub fn is_valid(&self) -> bool {
+        self.is_unexpired() == Some(true)
+    }
+
+    /// Whether the lease has expired although this member still leads. A late response then renews it.
+    #[must_use]
+    pub fn has_lapsed(&self) -> bool {
+        self.is_unexpired() == Some(false)
+    }
+
+    /// `None` without a lease.
+    fn is_unexpired(&self) -> Option<bool> {
         let until = self.until_us.load(Ordering::Acquire);
-        until != 0
-            && !self.is_revoked(self.term.load(Ordering::Acquire))
-            && micros(self.epoch.elapsed()) < until
+        let has_lease = until != 0 && !self.is_revoked(self.term.load(Ordering::Acquire));
+        has_lease.then(|| micros(self.epoch.elapsed()) < until)
     }
 
     /// Revokes the lease for all terms up to and including `term`. Later terms are not affected, so this need not be

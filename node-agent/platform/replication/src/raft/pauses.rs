@@ -10,7 +10,8 @@ use tokio::time::Instant;
 const REPEATS: usize = 3;
 const RECENT: Duration = Duration::from_secs(15);
 
-/// The pauses of Raft's threads. Only they may call [`Pauses::total`], because each call proves that its thread runs.
+/// The pauses of Raft's threads. Only they may call [`Pauses::total`] and [`Pauses::last_end`], because each call proves that
+/// its thread runs.
 #[derive(Debug)]
 pub(crate) struct Pauses {
     /// A shorter gap between two calls is no pause.
@@ -59,8 +60,9 @@ impl Pauses {
         lengths.into_iter().min()?
     }
 
-    /// When the last pause ended.
-    pub(crate) fn last_end(&self) -> Option<Instant> {
+    /// When the last pause ended. That is `now` if the caller is the first task to run after it.
+    pub(crate) fn last_end(&self, now: Instant) -> Option<Instant> {
+        self.total(now);
         self.state.lock().last[0].map(|(end, _)| end)
     }
 
@@ -70,5 +72,18 @@ impl Pauses {
             base::next_tick(self.shortest / 2).await;
             self.total(Instant::now());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_task_to_run_after_a_pause_sees_it() {
+        let pauses = Pauses::new(Duration::from_secs(100));
+        let resumed = Instant::now() + Duration::from_secs(200);
+        assert_eq!(pauses.last_end(Instant::now()), None);
+        assert_eq!(pauses.last_end(resumed), Some(resumed));
     }
 }

@@ -59,7 +59,7 @@ fn changes(changes: Changes) -> Outgoing {
         }
         let name = if event.value.is_some() { "put" } else { "delete" };
         let row = Row {
-            value: event.value.unwrap_or_default(),
+            value: event.value.unwrap_or_default().read().into(),
             revision: Some(event.revision),
             ..rows::key(&event.key)
         };
