@@ -34,10 +34,12 @@ foreign_suites=$(named kv_etcd::{api_server,etcdctl_checks_the_performance} kv_e
 emulated_boots=$(named boot::{a_machine,a_script,one_command} boot_networks::firmware:: boot_records::firmware firmware:: \
     last_machine:: machines::{grub,uefi})
 # Most of these take over 20 s.
-slow_e2e=$(named adc_bots::ncdc adc_public_hub::real_clients adc_real_clients:: eligibility::preferred garbage::idle kv_memory:: \
+slow_e2e=$(named adc_bots::ncdc adc_public_hub::real_clients adc_real_clients:: eligibility::preferred garbage::idle kv_memory:: kv_large_values::{damaged,values_beyond} \
     membership_under_load:: pause::group tftp_http::download_resumes tftp_leader_loss:: tftp_planned_transfer:: \
     sound_quorum::{late,file_on} kv_caches::{large,cache_that_only} continuous_backup::writes_while \
-    group_config::stalls::former tftp_upload::stock_clients_upload_and_replace)
+    group_config::{stalls::former,closed::oracles} tftp_upload::stock_clients_upload_and_replace pause::paused_follower \
+    machines::virtual_ip_fails full_disk::{group_whose,store_on} ansible::playbook adc_hub::probes_cost \
+    stored_config::files_with_seeds tftp_http::{each_reader,phones_that})
 # The gate has these although they are slow: a failover under firmware, TFTP clients and ADC clients.
 failovers=$(named firmware::ipxe_boots tftp_leader_loss::leader_killed_half_way \
     adc_real_clients::clients_continue_when_the_leader)

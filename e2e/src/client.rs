@@ -106,19 +106,25 @@ impl Client {
         remote: &str,
         local: &Path,
         expected: &[u8],
-        within: Duration,
+        stall_max: Duration,
     ) -> anyhow::Result<()> {
         let mut download = self.start(port, remote, local)?;
         download
-            .ends_identical(expected, within)
+            .ends_identical(expected, stall_max)
             .with_context(|| format!("{} downloading {remote}", self.name()))
     }
 
     /// Uploads `local` as `remote` to the server on `port` of loopback, and waits for the client to exit. Returns its
     /// output, because some clients exit with 0 even if the server rejected the upload.
-    pub fn upload(self, port: u16, local: &Path, remote: &str, within: Duration) -> anyhow::Result<String> {
+    pub fn upload(
+        self,
+        port: u16,
+        local: &Path,
+        remote: &str,
+        stall_max: Duration,
+    ) -> anyhow::Result<String> {
         let mut process = self.start_upload(port, local, remote)?;
-        process.wait(within)?;
+        process.wait_for_transfer(stall_max)?;
         Ok(process.output())
     }
 
@@ -231,8 +237,9 @@ impl Download {
     }
 
     /// Waits for the client to exit successfully, and compares the file with `expected`.
-    pub fn ends_identical(&mut self, expected: &[u8], within: Duration) -> anyhow::Result<()> {
-        self.process.succeed(within)?;
+    pub fn ends_identical(&mut self, expected: &[u8], stall_max: Duration) -> anyhow::Result<()> {
+        self.process.wait_for_transfer(stall_max)?;
+        self.process.finish()?;
         ensure_identical(&self.local, expected).with_context(|| self.process.output())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sha2::{Digest, Sha256};
@@ -36,6 +36,10 @@ pub fn ensure_identical(path: &Path, expected: &[u8]) -> anyhow::Result<()> {
 
 /// Fails when `found` is not exactly `expected`, and says where the first difference is.
 pub fn ensure_same_bytes(found: &[u8], expected: &[u8]) -> anyhow::Result<()> {
+    // This comparison is `memcmp` also in a debug build, where the search below takes a second for 11 MiB.
+    if found == expected {
+        return Ok(());
+    }
     if let Some(at) = found.iter().zip(expected).position(|(a, b)| a != b) {
         anyhow::bail!(
             "byte {at} differs (512-byte block {}), of {} bytes",
@@ -43,13 +47,11 @@ pub fn ensure_same_bytes(found: &[u8], expected: &[u8]) -> anyhow::Result<()> {
             expected.len()
         );
     }
-    ensure!(
-        found.len() == expected.len(),
+    anyhow::bail!(
         "the file has {} bytes instead of {}, all of them right",
         found.len(),
         expected.len()
-    );
-    Ok(())
+    )
 }
 
 /// The sorted paths of the files below a directory that are not empty, relative to it.

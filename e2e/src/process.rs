@@ -69,6 +69,19 @@ impl Process {
         })
     }
 
+    /// Waits until a client that transfers a file ends, whatever its exit status is. It fails if the client reads and
+    /// writes nothing for `stall_max`. A limit on the whole transfer would test how busy the machine is.
+    pub fn wait_for_transfer(&mut self, stall_max: Duration) -> anyhow::Result<ExitStatus> {
+        let path = format!("/proc/{}/io", self.pid());
+        loop {
+            let before = fs::read(&path).ok();
+            match self.wait(stall_max) {
+                Err(_) if fs::read(&path).ok() != before => {}
+                ended => return ended.with_context(|| self.output()),
+            }
+        }
+    }
+
     /// Waits until the process exits successfully. An error includes its output.
     pub fn succeed(&mut self, within: Duration) -> anyhow::Result<()> {
         let status = self.wait(within).with_context(|| self.output())?;

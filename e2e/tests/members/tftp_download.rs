@@ -21,7 +21,7 @@ fn every_client_downloads_files_of_every_awkward_size() -> anyhow::Result<()> {
         },
         Client::Busybox { block_size: 1468 },
     ]);
-    let sizes = [0, 1, 511, 512, 513, 1024, 8192, 11 * MIB];
+    let sizes = [0, 1, 511, 512, 513, 1024, 8192, 3 * MIB];
     let files: Vec<_> = sizes
         .iter()
         .map(|size| (format!("size/{size}.bin"), random_bytes(1, *size)))

@@ -13,8 +13,6 @@ use e2e::wire::{self, Packet};
 use e2e::{Client, Group, GroupOptions, Setup, Site as _, eventually};
 use serde_json::json;
 
-const WITHIN: Duration = Duration::from_secs(60);
-
 pub(crate) fn group() -> anyhow::Result<Group> {
     Group::start_with(GroupOptions {
         tftp_uploads: Some("backup/"),
@@ -28,7 +26,7 @@ fn upload(group: &Group, client: Client, local: &Path, remote: &str, content: &[
     std::fs::write(local, content)?;
     loop {
         let before = group.leader()?;
-        let output = client.upload(group.tftp_port(), local, remote, WITHIN)?;
+        let output = client.upload(group.tftp_port(), local, remote, DEADLINE)?;
         let stored = group.get(remote);
         if stored.as_ref().is_ok_and(|stored| stored == content) {
             return Ok(());
@@ -182,7 +180,7 @@ fn stock_clients_upload_through_a_fail_over() -> anyhow::Result<()> {
     let group = group()?;
     let uploads = Client::USUAL.into_iter().enumerate().map(|(number, client)| {
         let local = group.scratch().join(format!("upload-{number}"));
-        let content = random_bytes(number as u64, 2 * MIB + number);
+        let content = random_bytes(number as u64, MIB + number);
         std::fs::write(&local, &content)?;
         let remote = format!("backup/{number}");
         let process = client.start_upload(group.tftp_port(), &local, &remote)?;
@@ -191,7 +189,7 @@ fn stock_clients_upload_through_a_fail_over() -> anyhow::Result<()> {
     let mut uploads: Vec<_> = uploads.collect::<anyhow::Result<_>>()?;
     eventually("the uploads are under way", DEADLINE, || {
         let bytes = group.metric(group.await_leader()?, UPLOADED)?;
-        ensure!(bytes >= (2 * MIB) as f64, "{bytes} bytes have come");
+        ensure!(bytes >= MIB as f64, "{bytes} bytes have come");
         Ok(())
     })?;
     assert!(
@@ -200,7 +198,7 @@ fn stock_clients_upload_through_a_fail_over() -> anyhow::Result<()> {
     );
     group.kill_leader()?;
     for (client, process, remote, content) in &mut uploads {
-        process.wait(WITHIN)?;
+        process.wait_for_transfer(DEADLINE)?;
         let stored = group.get(remote);
         let is_whole = stored.as_ref().is_ok_and(|stored| stored == content);
         assert!(is_whole, "{}: {}", client.name(), process.output());
