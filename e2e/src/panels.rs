@@ -53,7 +53,7 @@ fn draw_panel(area: &DrawingArea<SVGBackend<'_>, Shift>, panel: &Panel) -> Drawn
         .build_cartesian_2d(0.0..seconds, 0.0..top)?;
     chart
         .configure_mesh()
-        .light_line_style(WHITE)
+        .max_light_lines(0)
         .x_label_formatter(&|second| format!("{second:.0} s"))
         .y_label_formatter(&|value| short(*value))
         .draw()?;

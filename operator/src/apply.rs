@@ -514,6 +514,10 @@ impl ActionExecutor<'_> {
             Action::Nothing => Ok(()),
             Action::Membership(step) => self.step(step, memory).await,
             Action::Replace { pod, uid, .. } => self.delete_pod(pod, uid).await,
+            Action::Relocate { pod, .. } => {
+                memory.claims_read = None;
+                volumes::outdate(self.client, self.group, pod).await
+            }
             Action::Vacate => self.vacate().await,
             Action::ChangeVolumes { stateful_set, .. } => {
                 let set = self

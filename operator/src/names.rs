@@ -34,7 +34,7 @@ pub(crate) const INITIALIZATION_ANNOTATION: &str = "quorate.dev/initialization";
 /// Annotation of the same Secret: the group's [`VolumeSet`](crate::plan::restore::VolumeSet). One write thus changes both.
 pub(crate) const VOLUMES_ANNOTATION: &str = "quorate.dev/volumes";
 
-/// Annotation of a volume claim whose class or size the resource has given up. Its member is replaced.
+/// Annotation of a volume claim with a former class or size, or on a node that members share. Its member is replaced.
 pub(crate) const OUTDATED_ANNOTATION: &str = "quorate.dev/outdated";
 
 /// Annotation of a pod: when the client ports' certificate last changed. The kubelet renews a changed pod's files at once.

@@ -228,6 +228,12 @@ pub(crate) enum Action {
         /// UID of the pod: a newer pod of the same name must not be deleted.
         uid: String,
     },
+    /// Mark a member's volume as outdated, because it ties the member to a node that another one shares.
+    Relocate {
+        pod: String,
+        /// The reason, for the event.
+        why: String,
+    },
     /// Delete the StatefulSet and the pods of the volumes that a restore leaves.
     Vacate,
     /// Expand the volumes or mark them as outdated, and recreate the StatefulSet without restarting its pods.

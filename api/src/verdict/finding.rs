@@ -60,7 +60,7 @@ reasons! {
     CacheAlarm: Degraded, "";
     CacheUnreachable: Degraded, "check their pods and nodes";
     CacheOutdated: Degraded, "they may serve under the former rules";
-    SharedNode: Degraded, "add a node that they can run on. A member whose volume is tied to its node needs `kubectl quorate replace`";
+    SharedNode: Degraded, "add a node that they can run on. If the operator then moves none, run `kubectl quorate replace`";
     SharedZone: Degraded, "move one of them to another zone";
     NoLoadBalancer: Degraded, "see the events of the Service";
     FilesDiffer: Notice, "";

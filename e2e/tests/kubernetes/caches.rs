@@ -81,6 +81,28 @@ fn cache_serves_when_all_members_are_gone() -> anyhow::Result<()> {
 }
 
 #[test]
+fn boot_servers_cache_whose_volume_is_gone_gets_another() -> anyhow::Result<()> {
+    ClusterTest::shared("lost-cache").run(|space, _operator| {
+        let offices = TftpCluster::apply(space, "offices", &at_one_place(FILES, space.cluster()))?;
+        offices.change(&json!({"replaceLostAfterSeconds": 5}))?;
+        offices.put("boot/image", b"kernel")?;
+        let client = ClientPod::start(space, "client", None)?;
+        let fetch = || client.fetch("tftp://offices-cache-harbour/boot/image", b"kernel", SOON);
+        eventually("the file at the cache", DEADLINE, fetch)?;
+        let claim = space.get("persistentvolumeclaim", "data-offices-cache-harbour-0")?;
+        let volume = claim["spec"]["volumeName"].as_str().unwrap();
+        space.kubectl(&["delete", "persistentvolume", volume, "--wait=false"])?;
+        space.patch(
+            "persistentvolume",
+            volume,
+            &json!({"metadata": {"finalizers": null}}),
+        )?;
+        space.kubectl(&["delete", "pod", "offices-cache-harbour-0"])?;
+        eventually("the file at the cache again", DEADLINE, fetch)
+    })
+}
+
+#[test]
 fn kv_cache_reads_and_queues_writes_when_all_members_are_gone() -> anyhow::Result<()> {
     ClusterTest::shared("kv-caches").run(|space, _operator| {
         let open = KEYS.replace("\nspec:\n", "\nspec:\n  access: Open\n");
@@ -103,6 +125,12 @@ fn kv_cache_reads_and_queues_writes_when_all_members_are_gone() -> anyhow::Resul
             Ok(())
         })?;
         eventually("the cache has it", DEADLINE, || says(at_cache, "red"))?;
+        let cache = space.get("pod", "branches-cache-harbour-0")?;
+        let resources = &cache["spec"]["containers"][0]["resources"];
+        ensure!(
+            resources["limits"]["memory"].is_string() && resources["requests"]["memory"] != "64Mi",
+            "{resources}"
+        );
         without_members(space, "kvcluster", "branches");
         says(at_cache, "red")?;
         let answer = ask(&["-X", "PUT", "-d", "blue", at_cache])?;

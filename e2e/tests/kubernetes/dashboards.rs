@@ -83,12 +83,11 @@ fn each_query_finds_something(prometheus: &Prometheus, dashboards: &BTreeMap<Str
     assert!(asked > 50, "only {asked} queries were asked");
 }
 
-/// Expands a legend template with the values of a series' labels.
+/// Expands a legend template with the values of a series' labels. A label that the series lacks is empty.
 fn named(legend: &str, labels: &Value) -> String {
-    let labels = labels.as_object().into_iter().flatten();
-    labels.fold(legend.to_owned(), |text, (name, value)| {
-        text.replace(&format!("{{{{{name}}}}}"), value.as_str().unwrap_or_default())
-    })
+    let label = |name: &regex_lite::Captures<'_>| labels[&name[1]].as_str().unwrap_or_default();
+    let placeholder = regex_lite::Regex::new(r"\{\{(\w+)\}\}").unwrap();
+    placeholder.replace_all(legend, label).into_owned()
 }
 
 fn draw(prometheus: &Prometheus, dashboards: &BTreeMap<String, Value>, seconds: u32, into: &PathBuf) {
@@ -122,7 +121,7 @@ fn use_all(client: &ClientPod<'_>, kernel: &[u8], user: &mut AdcUser) -> anyhow:
     client.run(&[
         "sh",
         "-c",
-        "cp /bin/sleep /tmp/up && curl -sS -T /tmp/up tftp://boot/up/new",
+        "echo saved > /tmp/up && curl -sS -T /tmp/up tftp://boot/up/new",
     ])?;
     for key in ["colour", "shape"] {
         let url = format!("http://settings:2390/v1/kv/{key}");

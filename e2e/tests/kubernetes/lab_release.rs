@@ -324,6 +324,7 @@ fn samples(space: &Namespace<'_>) -> Vec<String> {
     start_s3(space).unwrap();
     let bucket = json!({"AWS_ACCESS_KEY_ID": "us", "AWS_SECRET_ACCESS_KEY": "secret"});
     keep(space, "bucket", &bucket);
+    keep(space, "backup-key", &json!({"key": "0123456789abcdef".repeat(4)}));
     let (certificate, key) = signed(&ca(), "apiserver-store");
     keep(
         space,

@@ -202,6 +202,35 @@ fn cache_keeps_its_keys_for_an_empty_group() -> anyhow::Result<()> {
 }
 
 #[test]
+fn cache_sends_a_restored_group_the_write_that_only_the_former_one_has_committed() -> anyhow::Result<()> {
+    with_one_member(|machines| {
+        let archive = machines.scratch().join("archive").display().to_string();
+        machines.cli(&format!("backup --service kv --archive {archive}"))?;
+        queue("first")?;
+        eventually("the outbox is empty", DEADLINE, || has_queued(0))?;
+        // The feed stalls at this value, and reports the later write only after it.
+        machines.block(CACHE, "meta length gt 1400")?;
+        put(&"x".repeat(5000))?;
+        queue("late")?;
+        let has_arrived = || holds(1, "kv/late", 200, "late");
+        eventually("the former group has the write", DEADLINE, has_arrived)?;
+        has_queued(1)?;
+        machines.kill(1);
+        // The kernel keeps sending what a dead process has written, which would report the write after all.
+        eventually("the former feed has ended", DEADLINE, || {
+            let unsent = machines.program(1, &["ss".into()], &["-Htn", "state", "fin-wait-1"]);
+            let unsent = e2e::process::run(unsent, None)?;
+            ensure!(unsent.trim().is_empty(), "{unsent}");
+            Ok(())
+        })?;
+        machines.start_restored(1, &["--archive", &archive])?;
+        machines.unblock(CACHE)?;
+        // Any merge is repeated after a whole `DEADLINE`.
+        eventually("the restored group has it", DEADLINE * 3 / 4, has_arrived)
+    })
+}
+
+#[test]
 fn large_offline_write_crosses_a_thin_uplink() -> anyhow::Result<()> {
     with_one_member(|machines| {
         // The value takes 25 s.

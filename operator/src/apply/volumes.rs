@@ -51,6 +51,17 @@ pub(super) async fn change(client: &Client, group: &Validated, found: &StatefulS
     delete_stateful_set(client, group, &found.uid, PropagationPolicy::Orphan).await
 }
 
+/// Marks a member's claim, so that the member is replaced.
+pub(super) async fn outdate(client: &Client, group: &Validated, pod: &str) -> Result<(), Apply> {
+    let (api, name) = (
+        Api::namespaced(client.clone(), &group.names.namespace),
+        group.names.volume_claim_of(pod),
+    );
+    let mark = json!({"metadata": {"annotations": {OUTDATED_ANNOTATION: "true"}}});
+    let patched = patch(&api, &name, &mark).await;
+    patched.map_err(Apply::of(format!("changing the volume claim {name}")))
+}
+
 pub(super) async fn delete_stateful_set(
     client: &Client,
     group: &Validated,

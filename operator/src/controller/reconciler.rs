@@ -325,6 +325,14 @@ impl<K: Group> GroupReconciler<'_, K> {
             if let Some(wanted) = ClaimInputs::of_caches(caches, self.observed, pods) {
                 apply::claims::reconcile(client, caches, wanted, memory).await?;
             }
+            // The volume of a store's cache may hold the only copy of offline writes.
+            if K::SERVICE == ServiceKind::Tftp && standing.is_some_and(|set| set.ready < pods) {
+                for pod in volumes::release_lost_caches(self.context, caches).await? {
+                    let note =
+                        format!("the cache {pod} has lost its node or its volume, and gets a new volume");
+                    self.publish(&events::normal("ReplacingCache", &note)).await;
+                }
+            }
         }
         for left in plan::caches::left_over(self.group, self.observed) {
             apply::caches::remove(client, self.group, &left).await?;

@@ -167,6 +167,7 @@ impl World {
             Action::Nothing => "nothing".to_owned(),
             Action::ChangeVolumes { stateful_set } => format!("volumes of {stateful_set}"),
             Action::Vacate => "vacate".to_owned(),
+            Action::Relocate { pod, .. } => format!("relocate {pod}"),
             Action::Replace { pod, uid, .. } => format!("replace {pod} ({uid})"),
             Action::Reset { pod, uid } => format!("reset {pod} ({uid})"),
             Action::Membership(step) => match step {

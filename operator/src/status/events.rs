@@ -41,6 +41,7 @@ pub(crate) fn of_action(action: &Action, observed: &Observed, moment: Option<&st
     };
     let (reason, note) = match action {
         Action::Replace { pod, why, .. } => ("ReplacingPod", format!("{pod} is replaced: {why}")),
+        Action::Relocate { pod, why } => ("RelocatingMember", format!("{pod} gets a new volume: {why}")),
         Action::Reset { pod, .. } => (
             "ResettingMember",
             format!("{pod} restarts with an empty disk: its node id was removed from the group"),

@@ -1,5 +1,5 @@
 //! A store keeps its endpoint and its credentials while its volumes are replaced, lost and restored. Meanwhile its manifests are
-//! applied again and again, and its operator is killed in each phase.
+//! applied again and again, and its operator is killed in each phase. `QUORATE_BALLAST_MIB` times the steps with a larger store.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::clock::{eventually_slowly, now};
+use e2e::data::{MIB, random_bytes};
 use e2e::kubernetes::faults::CutNode;
 use e2e::kubernetes::{ClusterTest, DEADLINE, KvCluster, LoadBalancer, Namespace, Operator, manifest};
 use e2e::{curl, process};
@@ -14,7 +15,7 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::{create_secrets, in_bucket, start_s3};
+use super::{create_secrets, in_bucket, keep, start_s3};
 
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
@@ -64,12 +65,27 @@ impl Outsider {
         let response = self.request(&key).put("1").args(["-m", "2"]).response();
         self.was_rejected
             .fetch_or(matches!(response, Ok((401, _))), Relaxed);
+        if let Err(error) = &response {
+            eprintln!("{began}: {error:#}");
+        } else if let Ok((status @ 300.., text)) = &response {
+            eprintln!("{began}: {status} {text}");
+        }
         let write = (
             began,
             Timestamp::now(),
             response.is_ok_and(|(status, _)| status == 200),
         );
         self.writes.lock().push(write);
+    }
+
+    /// Stores this many values of 1 MiB, which only make the steps take longer.
+    fn fill(&self, values: u32) -> anyhow::Result<()> {
+        let value = tempfile::NamedTempFile::new()?;
+        std::fs::write(&value, random_bytes(1, MIB))?;
+        (0..values).try_for_each(|number| {
+            let put = self.request(&format!("/ballast{number}"));
+            put.args(["--fail", "-T"]).args([value.path()]).bytes().map(drop)
+        })
     }
 
     fn await_writes(&self) -> anyhow::Result<()> {
@@ -208,13 +224,22 @@ fn outside_client_keeps_its_endpoint_and_its_writes_through_replacements_and_res
     ClusterTest::exclusive("in-place").run(|space, operator| {
         start_s3(space)?;
         create_secrets(space);
+        // The members' own file has a token, but not the client's.
+        let tokens = json!({"tokens": [{"name": "other", "token": "other-0123456789abcdef", "access": "read"}]});
+        keep(space, "access", &json!({"tokens.json": tokens.to_string()}));
+        let ballast_mib = e2e::setting("QUORATE_BALLAST_MIB", 0)?;
+        let [volume, quota] = [256 + 6 * ballast_mib, 64 + ballast_mib].map(|mib| format!("{mib}Mi"));
         let mut spec = json!({
-            "access": "Closed", "replaceLostAfterSeconds": 5, "drainSeconds": 1, "storage": {"size": "256Mi"},
+            "limits": {"storageBytesMax": quota},
+            "access": "Closed", "tokens": {"secretRef": {"name": "access"}}, "replaceLostAfterSeconds": 5, "drainSeconds": 1, "storage": {"size": volume},
             "service": {"type": "LoadBalancer"}, "backup": {"archive": in_bucket(space, "backups"), "continuous": {}},
         });
         let store = KvCluster::apply(space, "store", &manifest("KvCluster", "store", &spec))?;
+        let user = json!({"cluster": {"name": "store"}, "grants": [{"prefix": "", "access": "Write"}]});
+        space.apply(&manifest("KvUser", "store-app", &user))?;
         let _balancer = LoadBalancer::give(&store, "10.99.200.7")?;
         let (client, is_over) = (Outsider::of(space)?, AtomicBool::new(false));
+        eventually_slowly("the store is filled", DEADLINE, || client.fill(ballast_mib))?;
         spec["storage"]["storageClassName"] = "sized".into();
         let site = Site {
             space,
@@ -239,10 +264,12 @@ fn steps(site: &Site<'_>, store: &KvCluster<'_>, client: &Outsider, spec: &Value
         site.sync()?;
         site.await_replacement(|claim| claim["spec"]["storageClassName"] == "sized")
     })?;
-    let nodes = (1..=3).map(|member| store.node_of(&store.pod(member)));
-    let nodes = nodes.collect::<anyhow::Result<BTreeSet<_>>>()?;
-    ensure!(nodes.len() == 3, "the members share {nodes:?}");
+    expect_spread(store)?;
     client.during("the deletion of a node", || lose_node(site, store))?;
+    client.during("the return of that node", || {
+        eventually_slowly("the members move apart", STEP_DEADLINE, || expect_spread(store))?;
+        site.await_replacement(|_| true)
+    })?;
     client.during("a failed restore", || {
         let status = site.restore("typo", json!({"backup": "missing"}))?;
         ensure!(
@@ -289,6 +316,13 @@ fn expect_usable_member_list(client: &Outsider) -> anyhow::Result<()> {
         .env("ETCDCTL_USER", &client.user)
         .env("ETCDCTL_PASSWORD", &client.token);
     process::run(health, None).map(drop)
+}
+
+fn expect_spread(store: &KvCluster<'_>) -> anyhow::Result<()> {
+    let nodes = (1..=3).map(|member| store.node_of(&store.pod(member)));
+    let nodes = nodes.collect::<anyhow::Result<BTreeSet<_>>>()?;
+    ensure!(nodes.len() == 3, "the members share {nodes:?}");
+    Ok(())
 }
 
 /// The node of a member, other than the S3 server's.

@@ -366,9 +366,9 @@ fn members_on_one_node_of_an_unreconciled_resource() {
               PROBLEM  service   the Service has a selector, so Kubernetes routes clients to followers too
                                  -> remove `spec.selector` from the Service, and find out who added it
               warning  verdict   degraded: boot-1 leads, and one more failure or restart stops the group
-                                 -> boot-0, boot-1, boot-2 share the node node-0; add a node that they can run on. A member whose volume is tied to its node needs `kubectl quorate replace`
+                                 -> boot-0, boot-1, boot-2 share the node node-0; add a node that they can run on. If the operator then moves none, run `kubectl quorate replace`
               warning  spread    boot-0, boot-1, boot-2 share the node node-0
-                                 -> add a node that they can run on. A member whose volume is tied to its node needs `kubectl quorate replace`
+                                 -> add a node that they can run on. If the operator then moves none, run `kubectl quorate replace`
               warning  budget    there is no PodDisruptionBudget: draining nodes may take a majority away
                                  -> the operator recreates it within seconds: check that the operator is running
             18 checks, 1 group: 2 problems, 5 warnings, 0 unknown

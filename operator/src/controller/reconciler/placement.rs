@@ -23,6 +23,14 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of nodes whose pods one attempt lists.
 const CANDIDATES_MAX: usize = 8;
 
+/// A volume that only some nodes can mount.
+#[derive(Default)]
+struct Tie {
+    nodes: NodeSelector,
+    /// Whether a storage driver has made it, and so can make another one elsewhere.
+    is_provisioned: bool,
+}
+
 impl<K: Group> GroupReconciler<'_, K> {
     /// Adds such an action to a plan that has none.
     pub(super) async fn place(&mut self, memory: &mut ResourceState) {
@@ -68,7 +76,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         Ok(())
     }
 
-    /// Deletes a pod only if another node is known to take it, with its volume.
+    /// Acts only if another node is known to have room. A member whose volume can follow just restarts. Another one is replaced.
     async fn move_apart(&self, memory: &mut ResourceState) -> kube::Result<Option<Action>> {
         let shared = &self.context.shared;
         for (pod, members) in placement::crowded(self.observed) {
@@ -78,11 +86,15 @@ impl<K: Group> GroupReconciler<'_, K> {
                     && nodes::admits(node, &self.group.pod)
             };
             let mut candidates = shared.cluster.nodes.state_filter(is_better);
-            if !candidates.is_empty()
-                && let Some(selector) = self.volume_nodes(&pod.name).await?
-            {
-                candidates.retain(|node| nodes::selects(&selector, node));
+            if candidates.is_empty() {
+                continue;
             }
+            let tie = self.tie(&pod.name).await?;
+            let follows = |node: &Node| tie.as_ref().is_none_or(|tie| nodes::selects(&tie.nodes, node));
+            let may_replace = tie.as_ref().is_some_and(|tie| tie.is_provisioned)
+                && self.group.replace_lost_after_seconds.is_some();
+            candidates.retain(|node| may_replace || follows(node));
+            candidates.sort_by_key(|node| !follows(node));
             for node in candidates.iter().take(CANDIDATES_MAX) {
                 let name = node.name_any();
                 let there = ListParams::default().fields(&format!(
@@ -92,10 +104,10 @@ impl<K: Group> GroupReconciler<'_, K> {
                 if nodes::has_room(node, &running.items, &self.group.pod.resources) {
                     let why = format!("it shares its node with another member, and the node {name} has room");
                     memory.tried_nodes.insert(name);
-                    return Ok(Some(Action::Replace {
-                        pod: pod.name.clone(),
-                        uid: pod.uid.clone(),
-                        why,
+                    let (pod, uid) = (pod.name.clone(), pod.uid.clone());
+                    return Ok(Some(match follows(node) {
+                        true => Action::Replace { pod, uid, why },
+                        false => Action::Relocate { pod, why },
                     }));
                 }
             }
@@ -103,8 +115,8 @@ impl<K: Group> GroupReconciler<'_, K> {
         Ok(None)
     }
 
-    /// The nodes that can mount a member's volume; `None` for all.
-    async fn volume_nodes(&self, pod: &str) -> kube::Result<Option<NodeSelector>> {
+    /// What ties a member to nodes; `None` if all can mount its volume.
+    async fn tie(&self, pod: &str) -> kube::Result<Option<Tie>> {
         if let Storage::Ephemeral { .. } = self.group.storage {
             return Ok(None);
         }
@@ -112,18 +124,22 @@ impl<K: Group> GroupReconciler<'_, K> {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &self.group.names.namespace);
         let claim = claims.get(&self.group.names.volume_claim_of(pod)).await?;
         let Some(name) = claim.spec.and_then(|spec| spec.volume_name) else {
-            return Ok(Some(NodeSelector::default()));
+            return Ok(Some(Tie::default()));
         };
-        let volume = Api::<PersistentVolume>::all(client.clone())
-            .get(&name)
-            .await?
-            .spec
-            .unwrap_or_default();
+        let volume = Api::<PersistentVolume>::all(client.clone()).get(&name).await?;
+        let is_provisioned = volume
+            .annotations()
+            .contains_key("pv.kubernetes.io/provisioned-by");
+        let volume = volume.spec.unwrap_or_default();
         // A host's directory says nothing about its node, and would be empty on another one.
         let nowhere = volume.host_path.map(|_| NodeSelector::default());
-        Ok(volume
+        let nodes = volume
             .node_affinity
             .and_then(|affinity| affinity.required)
-            .or(nowhere))
+            .or(nowhere);
+        Ok(nodes.map(|nodes| Tie {
+            nodes,
+            is_provisioned,
+        }))
     }
 }

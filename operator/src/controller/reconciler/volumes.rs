@@ -1,15 +1,16 @@
-//! Observes the members' volume claims, which no watch reports, and finds the members whose node or volume is gone.
+//! Observes the members' volume claims, which no watch reports, and finds the members and caches whose node or volume is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::jiff::Timestamp;
-use kube::Api;
+use kube::api::{DeleteParams, Preconditions};
 use kube::runtime::reflector::ObjectRef;
+use kube::{Api, ResourceExt as _};
 use tokio::time::Instant;
 
-use crate::apply::Apply;
+use crate::apply::{Apply, is_gone};
 use crate::controller::Context;
 use crate::memory::{ResourceState, SECRET_FRESH_FOR};
 use crate::observe::{self, seconds_since};
@@ -49,6 +50,7 @@ pub(super) async fn observe(
             .map(observe::volume);
         observed.volumes.extend(volume.map(|volume| (pod, volume)));
     }
+    let taken = BTreeSet::from_iter(observed.pods.values().filter_map(|pod| pod.node.clone()));
     for pod in observed.pods.values_mut() {
         // A claim that the resource no longer names was not read, and is meant to go.
         let mut own = pod.claims.iter().filter_map(|name| claims.get(name));
@@ -64,12 +66,42 @@ pub(super) async fn observe(
                 context,
                 pod,
                 claims.get(&group.names.volume_claim_of(&pod.name)),
-                after,
+                (after, &taken),
             )
             .await?;
         }
     }
     Ok(())
+}
+
+/// Deletes the claims of those edge caches that cannot start because their volume is gone, or is tied to a deleted node. The
+/// StatefulSet then creates others. A node that is merely down does not count, because a site is often cut off.
+pub(super) async fn release_lost_caches(context: &Context, caches: &Validated) -> Result<Vec<String>, Apply> {
+    let (client, mut released) = (&context.shared.client, Vec::new());
+    let Some(after) = caches.replace_lost_after_seconds else {
+        return Ok(released);
+    };
+    let api = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &caches.names.namespace);
+    let pods = observe::cache_pods(client.clone(), caches).await;
+    for pod in pods.map_err(Apply::of("listing the edge caches' pods".to_owned()))? {
+        if pod.node.is_some() || pod.unready_seconds < after {
+            continue;
+        }
+        let name = caches.names.volume_claim_of(&pod.name);
+        let claim = api.get_opt(&name).await;
+        let claim = claim.map_err(Apply::of(format!("reading the volume claim {name}")))?;
+        if is_lost(context, &pod, claim.as_ref(), (i64::MAX, &BTreeSet::new())).await? {
+            let only_this = DeleteParams::default().preconditions(Preconditions {
+                uid: claim.and_then(|claim| claim.metadata.uid),
+                ..Preconditions::default()
+            });
+            is_gone(api.delete(&name, &only_this).await, || {
+                format!("deleting the volume claim {name}")
+            })?;
+            released.push(pod.name);
+        }
+    }
+    Ok(released)
 }
 
 /// Reads the claims once a minute, more often while the group changes, and whenever the resource or its pods have changed.
@@ -111,11 +143,12 @@ async fn read(
 }
 
 /// Whether a pod's volume is gone, or every node that could run it has been gone for `seconds`. A cordoned node is not gone.
+/// A node that other members have `taken` cannot run it, because the scheduler spreads them.
 async fn is_lost(
     context: &Context,
     pod: &Pod,
     claim: Option<&PersistentVolumeClaim>,
-    seconds: i64,
+    (seconds, taken): (i64, &BTreeSet<String>),
 ) -> Result<bool, Apply> {
     let nodes = &context.shared.cluster.nodes;
     if claim.and_then(|claim| claim.status.as_ref()?.phase.as_deref()) == Some("Lost") {
@@ -138,7 +171,11 @@ async fn is_lost(
     let selector = volume.and_then(|volume| volume.spec?.node_affinity?.required);
     Ok(selector.is_some_and(|selector| {
         nodes
-            .find(|node| nodes::selects(&selector, node) && !is_down(node, seconds))
+            .find(|node| {
+                nodes::selects(&selector, node)
+                    && !is_down(node, seconds)
+                    && !taken.contains(&node.name_any())
+            })
             .is_none()
     }))
 }

@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use crate::cache::sync::{CacheSync, SyncStep, SyncUpdate};
 use crate::cache::tokens::CopiedTokens;
+use crate::requests::copied_group;
 use crate::requests::deadline::now;
 use crate::requests::outbox::Outbox;
 use crate::requests::peer::{self, FeedPart, Login, LoginOutcome, NotOrdered, PeerRequest, PeerResponse};
@@ -369,11 +370,6 @@ impl KvCacheLink {
         self.0.link_state.lock().at = None;
         self.0.line.turn();
     }
-}
-
-/// UUID of the group whose keys an edge cache holds; 0 for none.
-pub(crate) fn copied_group(replica: &Replica<KvState>) -> u128 {
-    replica.local(|state| state.extent().map_or(0, |extent| extent.group))
 }
 
 /// Applies an update to the cache's own state.

@@ -233,7 +233,8 @@ impl CacheOrigin {
         loop {
             applied.mark_unchanged();
             match self.replica.local(|state| request.next(state)) {
-                FeedStep::Tell(part) => {
+                FeedStep::Tell(mut part) => {
+                    kv_core::Blob::load_all(part.values_mut()).await;
                     if !self.send_part(&part, None, parts).await || part.is_last() {
                         return;
                     }

@@ -16,7 +16,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::cache::link::{KvCacheLink, copied_group};
+use crate::cache::link::KvCacheLink;
+use crate::requests::copied_group;
 use crate::requests::peer::{GroupTokens, PeerRequest, TokensCopy};
 
 /// Delay before a request without a response is retried.

@@ -20,11 +20,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
-use crate::requests::Upstream;
 use crate::requests::access::Authenticator;
 use crate::requests::consensus::batcher::Batcher;
 use crate::requests::consensus::leader::LeaderClient;
 use crate::requests::consensus::sequence::SequenceNumber;
+use crate::requests::{Upstream, copied_group};
 use file::{OutboxFile, OutboxFileError};
 use log::OutboxRecord;
 use queue::{NewOfflineWrite, OutboxQueue, PendingItem, QueuedWrite};
@@ -34,7 +34,7 @@ const QUEUE_MAX: usize = 4096;
 /// Delay before a merge is retried. A leadership change ends the wait.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// How long to wait for this member to apply a committed merge of offline writes, before the merge is sent again.
-/// Resending has no effect, unless an edge cache's group has since been restored from an older backup.
+/// Resending has no effect on a group that has it.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of one write. The outbox file takes a record of over 4 MiB for damage.
 const WRITE_BYTES_MAX: usize = 3 << 20;
@@ -330,6 +330,7 @@ impl Outbox {
                 remembered.truncate(queue::independent(&remembered));
             }
             let last = remembered.last().map_or(0, |(_, write)| write.number);
+            let group = copied_group(&self.replica);
             match merger.merge(member, remembered.clone()).await {
                 Some(Outcome::Merged { stored, dropped }) => {
                     let all = remembered.iter().map(|(_, write)| write);
@@ -338,9 +339,11 @@ impl Outbox {
                             "dropped a queued offline write: it lost a conflict, or its token may no longer write the key");
                     }
                     info!(stored, dropped = dropped.len(), "committed queued offline writes");
-                    tokio::time::timeout(APPLY_TIMEOUT, self.merged_to(last))
-                        .await
-                        .ok();
+                    tokio::select! {
+                        () = self.merged_to(last) => {}
+                        () = self.copies_other_than(group) => {}
+                        () = tokio::time::sleep(APPLY_TIMEOUT) => {}
+                    }
                 }
                 _ => {
                     leadership.mark_unchanged();
@@ -349,6 +352,16 @@ impl Outbox {
                         _ = leadership.changed() => {}
                     }
                 }
+            }
+        }
+    }
+
+    /// Waits until an edge cache holds the keys of another group. A restored one lacks the last merges of the original.
+    async fn copies_other_than(&self, group: u128) {
+        let mut applied = self.replica.applied();
+        while copied_group(&self.replica) == group {
+            if applied.changed().await.is_err() {
+                return std::future::pending().await;
             }
         }
     }

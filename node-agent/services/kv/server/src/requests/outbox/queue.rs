@@ -272,7 +272,7 @@ impl OutboxQueue {
             };
             let wins = Item::yields_to(present, *member, write);
             if wins {
-                let item = write.value.clone().map(|value| Item {
+                let item = write.value.clone().map(kv_core::Blob::new).map(|value| Item {
                     value,
                     revision: write.base,
                     unix_ms: write.unix_ms,

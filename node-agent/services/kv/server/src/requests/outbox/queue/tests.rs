@@ -42,7 +42,7 @@ fn item(value: &str, revision: u64) -> Item {
 fn shown(outbox: &OutboxQueue, key: &str, present: Option<&Item>) -> Option<Option<Value>> {
     outbox
         .shows(key, present, u64::MAX)
-        .map(|PendingItem(item)| item.map(|item| item.value))
+        .map(|PendingItem(item)| item.map(|item| item.value.read().into()))
 }
 
 #[test]
