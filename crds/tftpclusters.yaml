@@ -1101,7 +1101,7 @@ spec:
                   rule: self % 2 == 1
               resources:
                 default: {}
-                description: Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. A store instead requests three times its quota plus 48Mi, and is limited to twice that. A CPU limit throttles heartbeats and so causes elections; there is none by default.
+                description: Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. The request and the limit of a store follow from its quota instead. A CPU limit throttles heartbeats and so causes elections; there is none by default.
                 properties:
                   limits:
                     additionalProperties:

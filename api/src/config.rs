@@ -19,8 +19,8 @@ pub use crate::services::adc::{
     AdcLimitOptions, AdcRate, AdcSettings,
 };
 pub use crate::services::kv::{
-    KV_STORAGE_BYTES_MAX, KV_USER_PREFIX, KvConflictPolicy, KvConflicts, KvOptions, KvSettings, StoreAccess,
-    kv_memory_for, kv_quota_within,
+    KV_QUOTA_DEFAULT_MIN, KV_STORAGE_BYTES_MAX, KV_USER_PREFIX, KvConflictPolicy, KvConflicts, KvOptions,
+    KvSettings, StoreAccess, kv_default_quota, kv_keys_within, kv_memory_for,
 };
 use crate::services::options::settings;
 pub use crate::services::tftp::caches::{CacheConfig, CacheLimits};

@@ -8,7 +8,6 @@ use e2e::adc::load::{FailoverImpact, Probes, Rate, broadcast, broadcast_beside, 
 use e2e::adc::{Swarm, Uhub, unlimited};
 use e2e::adc_user::AdcIdentity;
 use e2e::clock::now;
-use e2e::process::cpu_time;
 use e2e::{AdcUser, Setup};
 use serde::Serialize;
 
@@ -186,12 +185,7 @@ fn cases(hub: &mut Hub, plan: &HubPlan, measured: &mut HubMeasurement) -> anyhow
     let within = Duration::from_secs(plan.wave_seconds_max);
     let lasts = Duration::from_secs(plan.seconds);
     let pids = hub.pids()?;
-    let cpu_time = || {
-        pids.iter()
-            .copied()
-            .map(cpu_time)
-            .sum::<anyhow::Result<Duration>>()
-    };
+    let cpu_time = || crate::cost::total_cpu_time(&pids);
     let empty = memory(&pids)?;
     let used = cpu_time()?;
     let wave = swarm

@@ -1,4 +1,4 @@
-//! CPU accounting for a server and all its child processes, including children that are never reaped.
+//! CPU accounting or a memory limit for a server and all its child processes, including children that are never reaped.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
-/// A cgroup that counts CPU time. Dropping it removes the cgroup, provided that its processes have exited.
+/// A cgroup that counts CPU time, or limits memory. Dropping it removes the cgroup, provided that its processes have exited.
 #[derive(Debug)]
 pub(crate) struct Cgroup {
     place: PathBuf,
@@ -20,12 +20,31 @@ impl Cgroup {
     /// # Errors
     /// When cgroups are not mounted or not writable.
     pub(crate) fn open() -> anyhow::Result<Self> {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
         let mounted = ["/sys/fs/cgroup/cpuacct", "/sys/fs/cgroup"].map(Path::new);
         let root = mounted
             .into_iter()
             .find(|root| root.join("cgroup.procs").exists());
-        let root = root.context("no cgroups are mounted at /sys/fs/cgroup")?;
+        Self::below(root.context("no cgroups are mounted at /sys/fs/cgroup")?)
+    }
+
+    /// Creates an empty cgroup in which the kernel kills a process that needs more than these bytes.
+    pub(crate) fn with_memory_limit(bytes: u64) -> anyhow::Result<Self> {
+        let own = fs::read_to_string("/proc/self/cgroup")?;
+        // In version 2, a group with processes can have no children with limits.
+        let (parent, file) = match own.lines().find_map(|line| line.split_once(":memory:/")) {
+            Some((_, path)) => (
+                Path::new("/sys/fs/cgroup/memory").join(path),
+                "memory.limit_in_bytes",
+            ),
+            None => ("/sys/fs/cgroup".into(), "memory.max"),
+        };
+        let group = Self::below(&parent)?;
+        fs::write(group.place.join(file), bytes.to_string()).context("setting a memory limit")?;
+        Ok(group)
+    }
+
+    fn below(root: &Path) -> anyhow::Result<Self> {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
         let (ours, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let place = root.join(format!("quorate-{ours}-{number}"));
         fs::create_dir(&place).with_context(|| format!("making {}", place.display()))?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -18,6 +19,11 @@ const SYNCS: u64 = 600;
 
 /// The unit of `/sys/dev/block/*/stat` and of a file's blocks, regardless of the disk's sector size.
 const SECTOR: u64 = 512;
+
+/// The CPU time of these processes together.
+pub(crate) fn total_cpu_time(pids: &[u32]) -> anyhow::Result<Duration> {
+    pids.iter().copied().map(cpu_time).sum()
+}
 
 /// Raises the open-file limit, which the servers inherit and need for a thousand connections.
 pub(crate) fn allow_many_files() -> anyhow::Result<()> {
@@ -113,6 +119,27 @@ pub(crate) fn largest_anonymous_mib(pids: &[u32]) -> anyhow::Result<f64> {
         largest_kib = largest_kib.max(kib.parse()?);
     }
     Ok(largest_kib / 1024.0)
+}
+
+/// Runs `work`, and samples the [`largest_anonymous_mib`] meanwhile, of which the kernel keeps no peak.
+pub(crate) fn peak_anonymous_mib<T>(
+    pids: &[u32],
+    work: impl FnOnce() -> anyhow::Result<T>,
+) -> anyhow::Result<(T, f64)> {
+    const INTERVAL: Duration = Duration::from_millis(10);
+    let (running, is_over) = mpsc::channel::<()>();
+    std::thread::scope(|threads| {
+        let sampler = threads.spawn(move || {
+            let mut peak = largest_anonymous_mib(pids)?;
+            while is_over.recv_timeout(INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
+                peak = peak.max(largest_anonymous_mib(pids)?);
+            }
+            anyhow::Ok(peak)
+        });
+        let result = work();
+        drop(running);
+        Ok((result?, sampler.join().ok().context("sampling memory")??))
+    })
 }
 
 /// The number of a process's open file descriptors.

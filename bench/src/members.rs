@@ -24,6 +24,8 @@ use tempfile::{NamedTempFile, TempDir};
 /// What the results of a benchmark say about its [`Members`].
 pub(crate) const DEPLOYED: &str = "Quorate's members had seeds and a secret, so they used mTLS.";
 
+use crate::cgroup::Cgroup;
+
 /// The receive buffer and the backlog of a client socket, which hold requests during a failover. `quorate-agent local`
 /// uses the same.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
@@ -52,6 +54,7 @@ struct Member {
     socket: OwnedFd,
     /// `None` while the member is killed.
     process: Option<Child>,
+    cgroup: Option<Cgroup>,
 }
 
 impl Members {
@@ -65,18 +68,34 @@ impl Members {
 
     /// Like [`Self::start`], with election timeouts in the syntax of the `elections` benchmark.
     pub(crate) fn start_with_time_outs(setup: &Setup, time_outs: Option<&str>) -> anyhow::Result<Self> {
+        Self::new(setup, time_outs)?.launch(setup)
+    }
+
+    /// Like [`Self::start`], with a memory limit in bytes for each member.
+    pub(crate) fn start_limited(setup: &Setup, memory: u64) -> anyhow::Result<Self> {
+        let mut group = Self::new(setup, None)?;
+        for member in &mut group.members {
+            member.cgroup = Some(Cgroup::with_memory_limit(memory)?);
+        }
+        group.launch(setup)
+    }
+
+    fn new(setup: &Setup, time_outs: Option<&str>) -> anyhow::Result<Self> {
         let options = setup.group_options();
-        let mut group = Self {
+        Ok(Self {
             service: options.service,
             members: lay_out(options.service, options.replicas)?,
             time_outs: time_outs.map(str::to_owned),
             admin: Admin::new()?,
             directory: tempfile::Builder::new().prefix("quorate-bench-").tempdir()?,
-        };
-        group.configure(setup)?;
-        group.revive()?;
-        group.ready()?;
-        Ok(group)
+        })
+    }
+
+    fn launch(mut self, setup: &Setup) -> anyhow::Result<Self> {
+        self.configure(setup)?;
+        self.revive()?;
+        self.ready()?;
+        Ok(self)
     }
 
     fn configure(&self, setup: &Setup) -> anyhow::Result<()> {
@@ -111,8 +130,13 @@ impl Members {
                 .create(true)
                 .append(true)
                 .open(data.with_extension("log"))?;
+            let shell = member
+                .cgroup
+                .as_ref()
+                .map(|cgroup| cgroup.command(Path::new("sh")));
             // The shell moves the socket to descriptor 3, where sd_listen_fds(3) expects it.
-            let process = Command::new("sh")
+            let process = shell
+                .unwrap_or_else(|| Command::new("sh"))
                 .args(["-c", r#"exec "$@" 3<&0 </dev/null"#, "sh"])
                 .arg(agent()?)
                 .args(["run", "--config"])
@@ -270,6 +294,7 @@ fn lay_out(service: ServiceKind, size: u16) -> anyhow::Result<Vec<Member>> {
             own_port,
             socket,
             process: None,
+            cgroup: None,
         })
     };
     (1..=size).map(member).collect()

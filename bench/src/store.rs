@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use anyhow::Context as _;
 use e2e::Setup;
 use e2e::etcd::{QUOTA_BYTES, RunningStore};
 use serde_json::json;
@@ -81,6 +82,33 @@ impl<'a> Kind<'a> {
 }
 
 impl Store<'_> {
+    /// The port and the process ID of a member that does not lead.
+    pub(crate) fn follower(&self) -> anyhow::Result<(u16, u32)> {
+        let leader = match &self.running {
+            Running::Quorate(group) => self.members[group.ready()? - 1],
+            Running::Etcd(_) => self.leader,
+        };
+        let mut members = self.members.iter().copied().zip(self.pids.iter().copied());
+        members
+            .find(|(port, _)| *port != leader)
+            .context("the store has no follower")
+    }
+
+    /// Whether the member at this port has installed a snapshot from its leader.
+    pub(crate) fn has_received_snapshot(&self, port: u16) -> anyhow::Result<bool> {
+        Ok(match &self.running {
+            Running::Quorate(group) => {
+                let number = self.members.iter().take_while(|other| **other != port).count() + 1;
+                std::fs::read_to_string(group.data(number).with_extension("log"))?
+                    .contains("loaded the leader's snapshot")
+            }
+            Running::Etcd(_) => {
+                let metrics = e2e::curl(format!("http://127.0.0.1:{port}/metrics")).text()?;
+                metrics.contains("\netcd_network_snapshot_receive_success{")
+            }
+        })
+    }
+
     /// Kills all members, and waits until they have ended.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         match &mut self.running {

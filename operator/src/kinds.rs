@@ -72,8 +72,9 @@ pub(crate) trait Group:
     /// `is_recorded` is whether the spec comes from such a record.
     fn state_defaults(&mut self, _is_recorded: bool) {}
 
-    /// The memory that a member needs for as much data as the resource allows, if it keeps its data in memory.
-    fn memory_needed(&self) -> Option<operator_api::Bytes> {
+    /// The memory that a member usually needs for as much data as the resource allows, and at most; `None` if that does not
+    /// follow from the resource.
+    fn memory_needed(&self) -> Option<(operator_api::Bytes, operator_api::Bytes)> {
         None
     }
 
@@ -176,6 +177,8 @@ pub(crate) struct Caches<'a> {
     /// The limits, with `budget` always set.
     pub limits: CacheLimits,
     pub storage: &'a StorageSpec,
+    /// As [`Group::memory_needed`], for one cache.
+    pub memory_needed: Option<(operator_api::Bytes, operator_api::Bytes)>,
 }
 
 /// A callback that is generic over the kind of resource.

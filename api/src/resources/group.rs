@@ -46,7 +46,7 @@ pub struct CommonSpec {
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub image_pull_secrets: Vec<LocalName>,
     /// Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are
-    /// requested. A store instead requests three times its quota plus 48Mi, and is limited to twice that. A CPU limit throttles heartbeats and so causes elections; there is none by default.
+    /// requested. The request and the limit of a store follow from its quota instead. A CPU limit throttles heartbeats and so causes elections; there is none by default.
     #[serde(default)]
     pub resources: Resources,
     /// Where members keep their log, snapshots and files.

@@ -15,19 +15,32 @@ use crate::config::ServerTls;
 
 /// The memory of a member whose store is empty.
 const MEMORY_BASE: Bytes = Bytes::mebi(48);
-/// A member holds two copies of the store while it rejoins. The history and the requests in flight take up to one more.
+/// The keys take one share of the further memory. The MVCC history, the cache, the requests in flight and what changes during
+/// a snapshot take up to two more.
 const MEMORY_PER_BYTE: u64 = 3;
+/// A volume holds the current snapshot, the next one, and a log of twice their size. A snapshot also has the MVCC history.
+const VOLUME_PER_BYTE: u64 = 5;
+/// The default quota on a small volume.
+pub const KV_QUOTA_DEFAULT_MIN: Bytes = Bytes::mebi(256);
+/// The default quota on a large volume, which is also etcd's.
+const QUOTA_DEFAULT_MAX: Bytes = Bytes::gibi(2);
 
-/// The memory that a member needs for a store of this quota.
+/// The memory that a member needs for this many bytes of keys and small values.
 #[must_use]
-pub fn kv_memory_for(quota: Bytes) -> Bytes {
-    Bytes(MEMORY_BASE.0 + quota.min(KV_STORAGE_BYTES_MAX).0 * MEMORY_PER_BYTE)
+pub fn kv_memory_for(keys: Bytes) -> Bytes {
+    Bytes(MEMORY_BASE.0 + keys.min(KV_STORAGE_BYTES_MAX).0 * MEMORY_PER_BYTE)
 }
 
-/// The largest quota for a member with this much memory, and at least 1 MiB.
+/// The bytes of keys and small values that a member with this much memory can hold, and at least 1 MiB.
 #[must_use]
-pub fn kv_quota_within(memory: Bytes) -> Bytes {
+pub fn kv_keys_within(memory: Bytes) -> Bytes {
     Bytes(memory.0.saturating_sub(MEMORY_BASE.0) / MEMORY_PER_BYTE).max(Bytes::mebi(1))
+}
+
+/// The storage quota of a store that states none, on a volume of this size.
+#[must_use]
+pub fn kv_default_quota(volume: Bytes) -> Bytes {
+    Bytes::mebi(volume.0 / VOLUME_PER_BYTE / Bytes::mebi(1).0).clamp(KV_QUOTA_DEFAULT_MIN, QUOTA_DEFAULT_MAX)
 }
 
 pub(super) const DESCRIPTION: Description = Description {
@@ -46,9 +59,8 @@ pub(super) const DESCRIPTION: Description = Description {
     has_web: false,
 };
 
-/// Maximum storage quota, equal to the maximum that etcd recommends. Members can still transfer and restore a state of
-/// this size; a larger one could not be recovered.
-pub const KV_STORAGE_BYTES_MAX: Bytes = Bytes::gibi(8);
+/// Maximum storage quota. Members can still transfer and restore a state of this size; a larger one could not be recovered.
+pub const KV_STORAGE_BYTES_MAX: Bytes = Bytes::gibi(64);
 
 /// The names of the tokens that the operator makes for `KvUser` resources start with this.
 pub const KV_USER_PREFIX: &str = "kvuser/";
@@ -69,20 +81,21 @@ options! {
         [live]
         unknown_after_seconds: u32 = 30, 0..=3600;
 
-        /// Storage quota for all keys, values and journals together. Writes that would exceed it are refused. Every
-        /// member holds all data in memory. Capped at 8Gi.
+        /// Storage quota for all keys, values and journals together. Writes that would exceed it are refused. Capped
+        /// at 64Gi. Without it, a fifth of the volume, from 256Mi to 2Gi.
         // Unlike the custom resource, a member's configuration file also accepts 0, which refuses all new data.
         #[cfg_attr(feature = "resources", schemars(extend("minimum" = 1)))]
+        #[serde(skip_serializing_if = "Option::is_none")]
         [live]
-        storage_bytes_max: Bytes = Bytes::mebi(256);
+        storage_bytes_max: Option<Bytes> = None;
 
         /// Seconds for which old revisions stay readable and watchable; 0 until a client compacts them. Like etcd's
         /// `--auto-compaction-retention`.
         [live]
         history_seconds: u32 = 3600, 0..=31_536_000;
 
-        /// Memory for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0
-        /// means a quarter of `storageBytesMax`. Capped at 8Gi.
+        /// Space for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0
+        /// means a quarter of a stated `storageBytesMax`, or else 64Mi, and less where memory is short. Capped at 8Gi.
         [live]
         history_bytes_max: Bytes = Bytes(0);
 

@@ -1,5 +1,7 @@
 //! Benchmark: Quorate's etcd API compared with etcd in the same run, using etcd's own load generator.
 
+pub(crate) mod capacity;
+mod history;
 mod measurement;
 mod scale;
 
@@ -10,15 +12,13 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Args;
 use e2e::etcd::all_programs;
-use e2e::process::cpu_time;
 use serde::Deserialize;
 
-use crate::cost::{allow_many_files, largest_resident_mib};
-use crate::cost::{serial_percent, thread_times};
+use crate::cost::{allow_many_files, largest_resident_mib, serial_percent, thread_times, total_cpu_time};
 use crate::members::DEPLOYED;
 use crate::page::ResultWriter;
 use crate::report::readable;
-use crate::results::{Layout, Results};
+use crate::results::{Layout, Recorder, Results};
 use crate::store::{Kind, Store};
 use measurement::EtcdMeasurement;
 
@@ -45,6 +45,15 @@ pub(crate) struct Arguments {
     /// Number of keys of 10 KB in the large store.
     #[arg(long, default_value_t = 100_000)]
     large: usize,
+    /// Number of keys of 100 bytes in the store that a member rejoins.
+    #[arg(long, default_value_t = 1_000_000)]
+    rejoined: usize,
+    /// Number of puts between an old revision and the reads at it.
+    #[arg(long, default_value_t = 200_000)]
+    changes: usize,
+    /// Measures only the cases whose names contain one of these texts. The first ones are "puts, reads and events".
+    #[arg(long)]
+    only: Vec<String>,
     #[command(flatten)]
     writer: ResultWriter,
 }
@@ -68,25 +77,67 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let mut results = Results::new(Layout::List, DEPLOYED);
     let etcd = tools.0.join("etcd");
     let kinds = Kind::all(Some(&etcd));
-    side_by_side(&tools, &kinds, &arguments, &mut results)?;
+    let is_wanted =
+        |case: &str| arguments.only.is_empty() || arguments.only.iter().any(|text| case.contains(text));
+    if is_wanted("puts, reads and events") {
+        side_by_side(&tools, &kinds, &arguments, &mut results)?;
+    }
     // Each of the other cases starts from an empty store, while no other store runs.
-    for &kind in &kinds {
-        let case = format!("20 s after {} puts and a compaction", count(arguments.fill));
-        results
-            .of(kind.name(), &case)
-            .add("memory", "MiB", memory(&tools, kind, arguments.fill)?);
-    }
-    for &kind in &kinds {
-        let case = format!("{} keys of 100 B", count(arguments.listed));
-        let seconds = scale::paged_list(&tools, kind, arguments.listed)?;
-        results
-            .of(kind.name(), &case)
-            .add("list in pages of 500", "s", seconds);
-    }
-    for &kind in &kinds {
-        let case = format!("{} keys of 10 KB", count(arguments.large));
-        scale::large_store(&tools, kind, arguments.large, results.of(kind.name(), &case))?;
-    }
+    let mut alone = |case: String, measure: &dyn Fn(Kind<'_>, Recorder<'_>) -> anyhow::Result<()>| {
+        let mut kinds = kinds.iter().filter(|_| is_wanted(&case));
+        kinds.try_for_each(|kind| measure(*kind, results.of(kind.name(), &case)))
+    };
+    let Arguments {
+        fill,
+        listed,
+        large,
+        rejoined,
+        changes,
+        ..
+    } = arguments;
+    alone(
+        format!("20 s after {} puts and a compaction", count(fill)),
+        &|kind, mut figures| {
+            figures.add("memory", "MiB", memory(&tools, kind, fill)?);
+            Ok(())
+        },
+    )?;
+    alone(
+        format!("{} keys of 100 B", count(listed)),
+        &|kind, mut figures| {
+            figures.add(
+                "list in pages of 500",
+                "s",
+                scale::paged_list(&tools, kind, listed)?,
+            );
+            Ok(())
+        },
+    )?;
+    alone(format!("{} keys of 10 KB", count(large)), &|kind, figures| {
+        scale::large_store(&tools, kind, large, figures)
+    })?;
+    alone(
+        format!("rejoin with {} keys of 100 B", count(rejoined)),
+        &|kind, mut figures| {
+            figures.add(
+                "peak anonymous memory",
+                "MiB",
+                history::rejoin(&tools, kind, rejoined)?,
+            );
+            Ok(())
+        },
+    )?;
+    let reads = history::OLD_READS;
+    alone(
+        format!(
+            "{reads} reads at an old revision, after {} changes",
+            count(changes)
+        ),
+        &|kind, mut figures| {
+            figures.add("CPU time", "ms", history::old_reads(&tools, kind, changes)?);
+            Ok(())
+        },
+    )?;
     arguments.writer.save("etcd", results)
 }
 
@@ -233,7 +284,7 @@ impl Tools {
             benchmark
         };
         benchmark.arg("--precise").args(clients).args(load);
-        let cpu = || -> anyhow::Result<Duration> { store.pids.iter().copied().map(cpu_time).sum() };
+        let cpu = || total_cpu_time(&store.pids);
         let (before, threads) = (cpu()?, thread_times(&store.pids)?);
         let output = stdout_of(benchmark)?;
         let spent = cpu()? - before;

@@ -164,7 +164,9 @@ impl Bench<'_> {
             for place in 0..sides.len() {
                 let place = (place + round) % sides.len();
                 let side = match place.checked_sub(1).and_then(|place| others.get(place)) {
-                    None => self.measure(downloader, ours, || group_cpu_time(self.group))?,
+                    None => self.measure(downloader, ours, || {
+                        crate::cost::total_cpu_time(&self.group.pids())
+                    })?,
                     Some(other) => self.measure(downloader, other.address(), || other.cpu_time())?,
                 };
                 sides[place].push(side);
@@ -216,11 +218,6 @@ impl Bench<'_> {
             .download(&AtomicU64::new(0)),
         }
     }
-}
-
-/// The total CPU time of all members.
-fn group_cpu_time(group: &Members) -> anyhow::Result<Duration> {
-    group.pids().into_iter().map(cpu_time).sum()
 }
 
 /// Measures each member's CPU and memory usage while the group is idle.

@@ -208,11 +208,12 @@ groups:
     rules:
       - alert: QuorateKvStorageFillsUp
         expr: >-
-          max by (namespace, group) (label_replace(quorate_kv_storage_bytes / quorate_kv_storage_bytes_max, "group", "$1", "member", "(.+)-[0-9]+")) > 0.9
+          max by (namespace, group) (label_replace(quorate_kv_key_memory_bytes / quorate_kv_key_memory_bytes_max > 0.9
+          or quorate_kv_storage_bytes / quorate_kv_storage_bytes_max, "group", "$1", "member", "(.+)-[0-9]+")) > 0.9
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.group }} uses {{ $value | humanizePercentage }} of its storage quota"
+          summary: "{{ $labels.namespace }}/{{ $labels.group }} uses {{ $value | humanizePercentage }} of its storage quota or of its memory for keys"
           description: Writes are refused (507) when the quota is reached. Delete keys, or raise `storageBytesMax` and the memory limit.
       - alert: QuorateKvWritesWait
         expr: min_over_time(quorate_kv_outbox_pending[5m]) > 0

@@ -199,7 +199,8 @@ fn refused(status: &Status) -> Answer {
         // docs/reference/etcd-api.md guarantees that these errors mean no effect.
         _ if says(Error::NoLeader) || says(Error::Timeout) || says(Error::NoSpace) => Answer::Never,
         // A member that lags behind the first login does not know the token yet.
-        _ if says(Error::InvalidAuthToken) => Answer::Never,
+        // One that also lags behind `AuthEnable` ignores it, and the log refuses the write, as in etcd. Clients retry both.
+        _ if says(Error::InvalidAuthToken) || says(Error::UserEmpty) => Answer::Never,
         Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Unknown => Answer::Unknown,
         // The error comes from the connection, not from the member.
         _ if std::error::Error::source(status).is_some() => Answer::Unknown,

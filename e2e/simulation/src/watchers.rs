@@ -167,7 +167,8 @@ pub(crate) fn compare(world: &World) {
     for ((key, revision), value) in world.local.sightings() {
         let told = events.get(&revision);
         let is_same = told.into_iter().flatten().any(|event| {
-            let held = event.value.as_ref().map(AsRef::as_ref);
+            let bytes = event.value.as_ref().map(|value| value.read());
+            let held = bytes.as_deref();
             *event.key == *key.as_bytes() && held == Some(value.as_bytes())
         });
         if !is_same {

@@ -18,10 +18,24 @@ fn store_refuses_writes_before_its_memory_limit_and_is_named_if_it_is_killed() -
                 .args([value.path()])
                 .response()
         };
-        let refusal = (0..200)
-            .map(put)
-            .find(|response| !response.as_ref().is_ok_and(|response| response.0 == 200));
-        let (status, why) = refusal.context("all values were stored")??;
+        // Large values stay on the disk, so more of them fit than the member has memory.
+        (0..150).try_for_each(|number| {
+            let (status, why) = put(number)?;
+            ensure!(status == 200, "{status} {why}");
+            Ok(())
+        })?;
+        let key = tempfile::NamedTempFile::new()?;
+        let mut long_keys = (1000..1200).map(|number| {
+            std::fs::write(
+                &key,
+                json!({"key": number.to_string().repeat(250_000)}).to_string(),
+            )?;
+            let post = curl(format!("http://{address}/v3/kv/put")).args(["-X", "POST", "-T"]);
+            post.args([key.path()]).response()
+        });
+        let refusal = long_keys.find(|response| !response.as_ref().is_ok_and(|response| response.0 == 200));
+        refusal.context("all keys were stored")??;
+        let (status, why) = put(150)?;
         ensure!(status == 507 && why.contains("memory limit"), "{status} {why}");
         ensure!(space.get("pod", "store-0")?["status"]["containerStatuses"][0]["restartCount"] == 0);
         store.change(&json!({"resources": {"limits": {"memory": "20Mi"}}}))?;

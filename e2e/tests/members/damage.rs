@@ -311,6 +311,22 @@ mod long {
     }
 
     #[test]
+    fn running_kv_with_damaged_values_on_its_disks_gives_no_wrong_response() -> anyhow::Result<()> {
+        let mut failures = 0;
+        for part in crate::kv_large_values::FILES {
+            for fault in Fault::DAMAGES {
+                for members in 1..=3 {
+                    let outcome = crate::kv_large_values::read_damaged(part, fault, members);
+                    println!("running kv: {part} {fault:?} on {members}: {outcome:?}");
+                    failures += usize::from(outcome.is_err());
+                }
+            }
+        }
+        ensure!(failures == 0, "{failures} cases failed");
+        Ok(())
+    }
+
+    #[test]
     fn strict_tftp_with_any_damaged_file_is_repaired_or_reports_it() -> anyhow::Result<()> {
         campaign(ServiceKind::Tftp, false)
     }

@@ -48,6 +48,7 @@ mod kv_etcd_random;
 mod kv_etcd_site;
 mod kv_faults;
 mod kv_from_etcd;
+mod kv_large_values;
 mod kv_last_log;
 mod kv_leader_loss;
 mod kv_locks;

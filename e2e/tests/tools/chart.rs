@@ -111,6 +111,8 @@ fn healthy() -> Series {
     for (metric, labels, values) in [
         ("storage_bytes", "", "500x200"),
         ("storage_bytes_max", "", "1000x200"),
+        ("key_memory_bytes", "", "100x200"),
+        ("key_memory_bytes_max", "", "1000x200"),
         ("outbox_pending", "", "0 7 0x200"),
         ("access_alarm", "", "0x200"),
         ("requests_total", ", outcome=\"ok\"", "0+100x200"),

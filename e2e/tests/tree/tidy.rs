@@ -76,7 +76,7 @@ const ARROWS: &str = "
     heap:;
     wal:;
     base2histogram:;
-    replication: wal;
+    replication: heap wal;
     net: replication;
     keys: net operator-api replication;
     backup: admin-client keys net operator-api replication + adc-core kv-core tftp-core;

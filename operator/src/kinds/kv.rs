@@ -5,8 +5,9 @@ use std::path::Path;
 
 use k8s_openapi::api::core::v1::{ConfigMapVolumeSource, Volume};
 use kube::ResourceExt as _;
+use operator_api::Bytes;
 use operator_api::ServiceKind;
-use operator_api::config::{CacheLimits, KvSettings, ServiceSettings, kv_memory_for};
+use operator_api::config::{CacheLimits, KvSettings, ServiceSettings, kv_default_quota, kv_memory_for};
 use operator_api::resources::{
     CommonSpec, KvCluster, KvClusterAccess, LocalName, ResourceStatus, RestoreSpec, RestoreType, SecretKeyRef,
 };
@@ -16,6 +17,31 @@ use super::{
     secret_mount, server_tls, shifted,
 };
 use crate::names::{TOKENS_KEY, TOKENS_OPTION, no_tokens_config_map, server_tls_secret};
+
+/// The default memory request has room for keys that make up this part of the quota, as they do with values of 2 KB.
+const USUAL_KEYS_PART: u64 = 8;
+/// It has room for at least this many bytes of keys and small values, unless the quota is smaller.
+const USUAL_KEYS_MIN: Bytes = Bytes::mebi(64);
+
+/// The stated quota, or the default for the volume's size.
+fn quota(store: &KvCluster) -> Bytes {
+    quota_on(store, &store.spec.group.storage)
+}
+
+fn quota_on(store: &KvCluster, storage: &operator_api::resources::StorageSpec) -> Bytes {
+    let volume = Bytes(storage.size.bytes().unwrap_or_default());
+    store
+        .spec
+        .limits
+        .storage_bytes_max
+        .unwrap_or(kv_default_quota(volume))
+}
+
+/// See [`Group::memory_needed`].
+fn memory_for(quota: Bytes) -> (Bytes, Bytes) {
+    let usual_keys = Bytes(quota.0 / USUAL_KEYS_PART).max(quota.min(USUAL_KEYS_MIN));
+    (kv_memory_for(usual_keys), kv_memory_for(quota))
+}
 
 impl Group for KvCluster {
     const SERVICE: ServiceKind = ServiceKind::Kv;
@@ -33,6 +59,8 @@ impl Group for KvCluster {
         let member_port = shifted(&self.spec.group.service, MEMBER_PORT);
         let mut config = KvSettings::at(at(ClientPort::of(self)?.pod_port), at(member_port));
         config.limits = self.spec.limits.clone();
+        // A member would see the size of the file system, which several volumes may share.
+        config.limits.storage_bytes_max = Some(quota(self));
         config.conflicts = self.spec.conflicts.clone();
         config.tokens_file = has_tokens(self).then(|| Path::new(TOKENS_DIR).join(TOKENS_KEY));
         config.tls = server_tls(certificate_secret(self).as_ref());
@@ -65,8 +93,8 @@ impl Group for KvCluster {
         self.spec.access.get_or_insert(default);
     }
 
-    fn memory_needed(&self) -> Option<operator_api::Bytes> {
-        Some(kv_memory_for(self.spec.limits.storage_bytes_max))
+    fn memory_needed(&self) -> Option<(Bytes, Bytes)> {
+        Some(memory_for(quota(self)))
     }
 
     fn has_default_user(&self) -> bool {
@@ -124,16 +152,22 @@ impl Group for KvCluster {
     }
 
     fn caches(&self) -> Vec<Caches<'_>> {
-        let caches = self.spec.caches.iter().map(|wanted| Caches {
-            name: &wanted.name,
-            replicas: wanted.replicas,
-            scheduling: &wanted.scheduling,
-            limits: CacheLimits {
-                prefixes: wanted.prefixes.clone(),
-                budget: wanted.budget.or(Some(self.spec.limits.storage_bytes_max)),
-                rate: wanted.rate,
-            },
-            storage: &wanted.storage,
+        let caches = self.spec.caches.iter().map(|wanted| {
+            let budget = wanted
+                .budget
+                .unwrap_or_else(|| quota(self).min(quota_on(self, &wanted.storage)));
+            Caches {
+                name: &wanted.name,
+                replicas: wanted.replicas,
+                scheduling: &wanted.scheduling,
+                limits: CacheLimits {
+                    prefixes: wanted.prefixes.clone(),
+                    budget: Some(budget),
+                    rate: wanted.rate,
+                },
+                storage: &wanted.storage,
+                memory_needed: Some(memory_for(budget.min(quota(self)))),
+            }
         });
         caches.collect()
     }

@@ -140,6 +140,7 @@ impl Group for TftpCluster {
                     ..wanted.limits.clone()
                 },
                 storage: &wanted.storage,
+                memory_needed: None,
             }
         });
         caches.collect()

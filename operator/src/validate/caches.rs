@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Toleration;
 use operator_api::config::{CacheConfig, Durability, Endpoint, MemberConfig, ServiceSettings};
 use operator_api::resources::CommonSpec;
 
-use super::pod::pod_shape;
+use super::pod::{pod_shape, with_memory};
 use super::{ClaimMetadata, Settings, Validated, config_text, hash, storage};
 use crate::kinds::{Caches, ClientPort, Group, Invalid, Mount};
 use crate::names::Names;
@@ -39,6 +39,9 @@ fn at_one_site(
     spec.storage.clone_from(wanted.storage);
     spec.scheduling.clone_from(wanted.scheduling);
     spec.service.host_network = false;
+    if let Some(needed) = wanted.memory_needed {
+        spec.resources = with_memory(&spec.resources, needed);
+    }
     let mut pod = pod_shape(&spec, settings)?;
     pod.tolerations.extend(DISCONNECTED_TAINTS.map(stays));
     let ports = members.ports.iter().map(|port| ClientPort {

@@ -110,16 +110,16 @@ fn with_usual_requests(given: &api::Resources) -> BTreeMap<String, api::Quantity
     requests
 }
 
-/// Requests the memory that the data needs, unless the resource states any. The limit leaves room for many clients. It is stated
-/// because a namespace's default limit may be below the request, and the API server would then refuse the pods.
-pub(super) fn with_memory(given: &api::Resources, needed: Bytes) -> api::Resources {
+/// Requests the memory that the data usually needs, unless the resource states any. The limit has room for the `most` that it can
+/// need, and for many clients. It is stated because a namespace's default limit may be below the request, and the API server
+/// would then refuse the pods.
+pub(super) fn with_memory(given: &api::Resources, (usual, most): (Bytes, Bytes)) -> api::Resources {
     let mut all = given.clone();
     if !given.requests.contains_key("memory") && !given.limits.contains_key("memory") {
-        let mebibytes = needed.0.div_ceil(Bytes::mebi(1).0);
-        for (amounts, factor) in [(&mut all.requests, 1), (&mut all.limits, 2)] {
+        for (amounts, bytes) in [(&mut all.requests, usual.0), (&mut all.limits, 2 * most.0)] {
             amounts.insert(
                 "memory".to_owned(),
-                api::Quantity(format!("{}Mi", mebibytes * factor)),
+                api::Quantity(format!("{}Mi", bytes.div_ceil(Bytes::mebi(1).0))),
             );
         }
     }
@@ -257,11 +257,11 @@ mod tests {
 
     #[test]
     fn memory_of_a_store_follows_its_quota_unless_it_is_stated() {
-        let needed = operator_api::config::kv_memory_for(Bytes::mebi(256));
+        let needed = (Bytes::mebi(240), Bytes::mebi(816));
         let fitted = |given| json!(with_memory(&serde_json::from_value(given).unwrap(), needed));
         assert_eq!(
             fitted(json!({})),
-            json!({"requests": {"memory": "816Mi"}, "limits": {"memory": "1632Mi"}})
+            json!({"requests": {"memory": "240Mi"}, "limits": {"memory": "1632Mi"}})
         );
         for stated in [
             json!({"requests": {"memory": "1Gi"}}),

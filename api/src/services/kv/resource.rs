@@ -18,7 +18,6 @@ resource! {
         validation = crate::resources::archive_is_named(),
         validation = crate::resources::caches_have_certificates(),
         validation = quota_fits(),
-        validation = quota_fits_memory()
     )]
     pub struct KvClusterSpec {
         /// `Closed`: clients need TLS and a credential. `clientTls` and `tokens` then default to `{}`, and without `tokens`
@@ -100,7 +99,8 @@ pub struct KvCacheSpec {
     )]
     pub prefixes: Vec<String>,
     /// Maximum total size of a cache's keys and values. Keys are cached in sort order up to this limit; requests for
-    /// other keys go to the members. Default: the resource's `limits.storageBytesMax`.
+    /// other keys go to the members. Default: the store's quota. If it states none, at most the default quota for this
+    /// cache's volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Bytes", extend("minimum" = 1))]
     pub budget: Option<Bytes>,
@@ -159,23 +159,13 @@ pub struct KvTokensSpec {
     pub secret_ref: SecretKeyRef,
 }
 
-/// Validation rule: a quota above the default is not larger than the memory limit, unless it stays as it was.
-fn quota_fits_memory() -> kube::core::Rule {
-    kube::core::Rule::new(
-        "!has(self.resources.limits) || !('memory' in self.resources.limits) || \
-         quantity(string(self.limits.storageBytesMax)).compareTo(quantity('256Mi')) <= 0 || \
-         quantity(string(self.limits.storageBytesMax)).compareTo(quantity(string(self.resources.limits['memory']))) <= 0 || \
-         oldSelf.hasValue() && oldSelf.value().limits.storageBytesMax == self.limits.storageBytesMax",
-    )
-    .optional_old_self(true)
-    .message("`limits.storageBytesMax` must not exceed the `memory` limit: a member needs three times its quota")
-}
-
 /// Validation rule: the quota fits on a member's disk. A resource that broke it before the rule existed stays valid.
 fn quota_fits() -> kube::core::Rule {
     kube::core::Rule::new(
-        "quantity(string(self.limits.storageBytesMax)).compareTo(quantity(string(self.storage.size))) <= 0 || \
-         oldSelf.hasValue() && oldSelf.value().limits.storageBytesMax == self.limits.storageBytesMax",
+        "!has(self.limits.storageBytesMax) || \
+         quantity(string(self.limits.storageBytesMax)).compareTo(quantity(string(self.storage.size))) <= 0 || \
+         oldSelf.hasValue() && has(oldSelf.value().limits.storageBytesMax) && \
+         oldSelf.value().limits.storageBytesMax == self.limits.storageBytesMax",
     )
         .optional_old_self(true)
         .message("`limits.storageBytesMax` must not exceed `storage.size`: the disk would be full before the quota")

@@ -3,20 +3,20 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use e2e::clock::now;
-use e2e::process::cpu_time;
 use etcd_api::etcdserverpb::kv_client::KvClient;
 use etcd_api::etcdserverpb::{PutRequest, RangeRequest};
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 
 use super::{Tools, words};
-use crate::cost::{largest_anonymous_mib, largest_resident_mib, written_bytes};
+use crate::cost::{largest_anonymous_mib, largest_resident_mib, total_cpu_time, written_bytes};
 use crate::results::{Recorder, Results};
 use crate::store::{Kind, Store};
 
@@ -25,20 +25,15 @@ const IDLE: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(10)];
 /// The keys of one page of a list.
 const PAGE_KEYS: i64 = 500;
 /// Clients that fill a store. With more, etcd refuses large values because it falls behind in applying them.
-const FILLERS: [&str; 2] = ["--clients=100", "--conns=10"];
+pub(super) const FILLERS: [&str; 2] = ["--clients=100", "--conns=10"];
+/// The longest put beside one `snapshot save` varies severalfold.
+const SAVES: usize = 5;
 /// How long a large store may take to serve again.
 const RESTART_MAX: Duration = Duration::from_secs(120);
 
 /// Measures the stores without clients, all in the same seconds.
 pub(super) fn idle(stores: &[Store<'_>], results: &mut Results) -> anyhow::Result<()> {
-    let cpu = |store: &Store<'_>| {
-        store
-            .pids
-            .iter()
-            .copied()
-            .map(cpu_time)
-            .sum::<anyhow::Result<Duration>>()
-    };
+    let cpu = |store: &Store<'_>| total_cpu_time(&store.pids);
     std::thread::sleep(IDLE[0]);
     let before = stores.iter().map(cpu).collect::<anyhow::Result<Vec<_>>>()?;
     std::thread::sleep(IDLE[1]);
@@ -73,18 +68,18 @@ pub(super) fn idle_watchers(store: &Store<'_>, count: usize) -> anyhow::Result<V
     (0..count).zip(store.members.iter().cycle()).map(watch).collect()
 }
 
-fn runtime() -> anyhow::Result<Runtime> {
+pub(super) fn runtime() -> anyhow::Result<Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?)
 }
 
-async fn client(port: u16) -> anyhow::Result<KvClient<Channel>> {
+pub(super) async fn client(port: u16) -> anyhow::Result<KvClient<Channel>> {
     let endpoint = Channel::from_shared(format!("http://127.0.0.1:{port}"))?;
     Ok(KvClient::new(endpoint.connect().await?))
 }
 
-fn fill(keys: usize, value_bytes: usize) -> Vec<String> {
+pub(super) fn fill(keys: usize, value_bytes: usize) -> Vec<String> {
     let (keys, bytes) = (keys.to_string(), value_bytes.to_string());
     words(
         &["put", "--sequential-keys", "--key-space-size", &keys],
@@ -99,7 +94,7 @@ pub(super) fn paged_list(tools: &Tools, kind: Kind<'_>, keys: usize) -> anyhow::
     list(store.leader, keys)
 }
 
-fn list(port: u16, keys: usize) -> anyhow::Result<f64> {
+pub(super) fn list(port: u16, keys: usize) -> anyhow::Result<f64> {
     runtime()?.block_on(async {
         let (mut client, mut listed) = (client(port).await?.max_decoding_message_size(usize::MAX), 0);
         let mut request = RangeRequest {
@@ -142,24 +137,14 @@ pub(super) fn large_store(
             "MiB",
             largest_resident_mib(&store.pids)?,
         );
-    let beside_save = |file: tempfile::TempDir| {
-        let mut save = tools.program("etcdctl");
-        save.arg(format!("--endpoints=127.0.0.1:{}", store.leader));
-        save.args(["snapshot", "save"])
-            .arg(file.path().join("snapshot.db"));
-        let saving = std::thread::spawn(|| super::stdout_of(save));
-        let longest = runtime.block_on(longest_put(store.leader, || saving.is_finished()))?;
-        saving.join().ok().context("saving a snapshot")??;
-        anyhow::Ok(longest.as_secs_f64() * 1e3)
-    };
-    let longest_put_ms = beside_save(tempfile::tempdir()?)?;
+    let longest_put_ms = beside_saves(tools, store.leader, &std::env::temp_dir())?;
     // By now, the snapshots that the load has caused are on the disk too.
     let written: u64 = store
         .pids
         .iter()
         .map(|pid| written_bytes(*pid))
         .sum::<anyhow::Result<_>>()?;
-    let longest_put_tmpfs_ms = beside_save(tempfile::tempdir_in("/dev/shm")?)?;
+    let longest_put_tmpfs_ms = beside_saves(tools, store.leader, "/dev/shm".as_ref())?;
     // The writer has added one key.
     let leader = store.leader;
     let listing = std::thread::spawn(move || list(leader, keys + 1));
@@ -195,7 +180,24 @@ pub(super) fn large_store(
     Ok(())
 }
 
-async fn longest_put(port: u16, is_over: impl Fn() -> bool) -> anyhow::Result<Duration> {
+/// The longest put in milliseconds while `etcdctl` saves a snapshot below `directory`: the median of [`SAVES`].
+fn beside_saves(tools: &Tools, port: u16, directory: &Path) -> anyhow::Result<f64> {
+    let beside_save = |_| {
+        let (mut save, place) = (tools.program("etcdctl"), tempfile::tempdir_in(directory)?);
+        save.arg(format!("--endpoints=127.0.0.1:{port}"));
+        save.args(["snapshot", "save"])
+            .arg(place.path().join("snapshot.db"));
+        let saving = std::thread::spawn(|| super::stdout_of(save));
+        let longest = runtime()?.block_on(longest_put(port, || saving.is_finished()))?;
+        saving.join().ok().context("saving a snapshot")??;
+        Ok(longest)
+    };
+    let mut longest = (0..SAVES).map(beside_save).collect::<anyhow::Result<Vec<_>>>()?;
+    longest.sort();
+    Ok(longest[SAVES / 2].as_secs_f64() * 1e3)
+}
+
+pub(super) async fn longest_put(port: u16, is_over: impl Fn() -> bool) -> anyhow::Result<Duration> {
     let (mut client, mut longest) = (client(port).await?, Duration::ZERO);
     while !is_over() {
         let began = now();
@@ -211,7 +213,7 @@ async fn longest_put(port: u16, is_over: impl Fn() -> bool) -> anyhow::Result<Du
 }
 
 /// Waits until each member has served a linearizable read.
-async fn all_serve(ports: &[u16]) {
+pub(super) async fn all_serve(ports: &[u16]) {
     let read = async |port| {
         let probe = RangeRequest {
             key: "probe".into(),

@@ -269,7 +269,7 @@ spec:
                   description: The edge caches at one site. Other settings, such as the image, are inherited from the members.
                   properties:
                     budget:
-                      description: 'Maximum total size of a cache''s keys and values. Keys are cached in sort order up to this limit; requests for other keys go to the members. Default: the resource''s `limits.storageBytesMax`.'
+                      description: 'Maximum total size of a cache''s keys and values. Keys are cached in sort order up to this limit; requests for other keys go to the members. Default: the store''s quota. If it states none, at most the default quota for this cache''s volume.'
                       maxLength: 15
                       minimum: 0
                       pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
@@ -664,7 +664,6 @@ spec:
                   historyBytesMax: '0'
                   historySeconds: 3600
                   progressNotifySeconds: 1
-                  storageBytesMax: 256Mi
                   transactionOpsMax: 128
                   unknownAfterSeconds: 30
                   valueBytesMax: 1536Ki
@@ -702,7 +701,7 @@ spec:
                     x-kubernetes-list-type: set
                   historyBytesMax:
                     default: '0'
-                    description: 'Memory for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0 means a quarter of `storageBytesMax`. Capped at 8Gi. Default: 0.'
+                    description: 'Space for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0 means a quarter of a stated `storageBytesMax`, or else 64Mi, and less where memory is short. Capped at 8Gi. Default: 0.'
                     maxLength: 15
                     minimum: 0
                     pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
@@ -722,8 +721,7 @@ spec:
                     minimum: 1
                     type: integer
                   storageBytesMax:
-                    default: 256Mi
-                    description: 'Storage quota for all keys, values and journals together. Writes that would exceed it are refused. Every member holds all data in memory. Capped at 8Gi. At least 1. Default: 256Mi.'
+                    description: Storage quota for all keys, values and journals together. Writes that would exceed it are refused. Capped at 64Gi. Without it, a fifth of the volume, from 256Mi to 2Gi.
                     maxLength: 15
                     minimum: 0
                     pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
@@ -1014,7 +1012,7 @@ spec:
                   rule: self % 2 == 1
               resources:
                 default: {}
-                description: Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. A store instead requests three times its quota plus 48Mi, and is limited to twice that. A CPU limit throttles heartbeats and so causes elections; there is none by default.
+                description: Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. The request and the limit of a store follow from its quota instead. A CPU limit throttles heartbeats and so causes elections; there is none by default.
                 properties:
                   limits:
                     additionalProperties:
@@ -1610,10 +1608,7 @@ spec:
               rule: '!has(self.caches) || self.caches.size() == 0 || self.tls.mode != ''Disabled'''
             - message: '`limits.storageBytesMax` must not exceed `storage.size`: the disk would be full before the quota'
               optionalOldSelf: true
-              rule: quantity(string(self.limits.storageBytesMax)).compareTo(quantity(string(self.storage.size))) <= 0 || oldSelf.hasValue() && oldSelf.value().limits.storageBytesMax == self.limits.storageBytesMax
-            - message: '`limits.storageBytesMax` must not exceed the `memory` limit: a member needs three times its quota'
-              optionalOldSelf: true
-              rule: '!has(self.resources.limits) || !(''memory'' in self.resources.limits) || quantity(string(self.limits.storageBytesMax)).compareTo(quantity(''256Mi'')) <= 0 || quantity(string(self.limits.storageBytesMax)).compareTo(quantity(string(self.resources.limits[''memory'']))) <= 0 || oldSelf.hasValue() && oldSelf.value().limits.storageBytesMax == self.limits.storageBytesMax'
+              rule: '!has(self.limits.storageBytesMax) || quantity(string(self.limits.storageBytesMax)).compareTo(quantity(string(self.storage.size))) <= 0 || oldSelf.hasValue() && has(oldSelf.value().limits.storageBytesMax) && oldSelf.value().limits.storageBytesMax == self.limits.storageBytesMax'
           status:
             default:
               observedGeneration: -1

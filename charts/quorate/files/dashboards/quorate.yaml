@@ -72,7 +72,7 @@ panels:
     queries:
       - expr: count(quorate_cache_connected{@caches} == 0) or @none
   - title: Findings
-    about: Why a group is not healthy, as its verdict says. `kubectl quorate NAME status` has the details, and what to do.
+    about: Why a group or a site of edge caches is not healthy, as its verdict says. `kubectl quorate NAME status` has the details, and what to do.
     kind: timeline
     wide: true
     states: [[none, green], [found, orange]]
@@ -82,7 +82,7 @@ panels:
           or on (namespace, group) 0 * max by (namespace, group) (label_replace(quorate_ready{@in}, @group))
         legend: "{{namespace}}/{{group}} {{reason}}"
   - title: Free disk space
-    about: That of the fullest member of each group. A full disk refuses new data.
+    about: That of the fullest member of each group, and of each site of edge caches. A full disk refuses new data.
     unit: percentunit
     queries:
       - expr: min by (namespace, group) (label_replace(quorate_disk_free_bytes{@in} / quorate_disk_size_bytes{@in}, @group))

@@ -67,6 +67,8 @@ pub use storage::backup::{
     Backup, BackupCheck, BackupError, BackupHeader, BackupHook, NoteRestore, ReadBackup, RestoreFrom,
     TakenBackup,
 };
+pub use storage::blob::Blob;
+pub use storage::blob::spill::Spill;
 pub use storage::data_dir::has_trace_of_group;
 pub use storage::envelope::{STATE_BYTES_MAX, StateBytes};
 pub use storage::log_hash::{LogHash, LogPoint};

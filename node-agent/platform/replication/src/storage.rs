@@ -1,6 +1,7 @@
 //! Layer 3: a member's data directory and the formats in it: identity, log entries, snapshots and backups.
 
 pub(crate) mod backup;
+pub(crate) mod blob;
 pub(crate) mod bootstrap_plan;
 pub(crate) mod codec;
 pub(crate) mod compaction;

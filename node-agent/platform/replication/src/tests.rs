@@ -2,6 +2,7 @@
 
 mod append_stream;
 mod group;
+mod large_state;
 mod storage;
 
 use serde::{Deserialize, Serialize};

@@ -8,9 +8,9 @@ use backup::{ETCD_MEMBER, ImportedUsers};
 use etcd_api::snapshot::{Error, KeyValue, Snapshot, Users};
 use kv_core::auth::{Access, Auth, PasswordHash, Permission, User};
 use kv_core::etcd::{End, Pair, Record, Span};
-use kv_core::{Key, KvState, Value};
+use kv_core::{Blob, Key, KvState, Value};
 use operator_api::config::{KV_STORAGE_BYTES_MAX, StoreAccess};
-use replication::{Backup, BackupHeader, ConfigVersion, State as _, StateBytes};
+use replication::{Backup, BackupHeader, ConfigVersion, Spill, State as _, StateBytes};
 use uuid::Uuid;
 
 /// Reads a file from `etcdctl snapshot save`, or the database of a stopped etcd member. The backup's index is etcd's
@@ -32,7 +32,7 @@ pub(crate) fn read(file: &Path, now_ms: u64, users: ImportedUsers) -> anyhow::Re
         let ttl_ms = u64::try_from(lease.ttl.as_millis()).unwrap_or(u64::MAX);
         (lease.id.cast_unsigned(), ttl_ms)
     });
-    let (mut problem, mut bytes) = (None, 0);
+    let (mut problem, mut bytes, mut spill) = (None, 0, Spill::beside(file));
     let pairs = snapshot.keys.map_while(|key| {
         let read = key.map_err(anyhow::Error::from).and_then(|key| {
             bytes += (key.key.len() + key.value.len()) as u64;
@@ -41,7 +41,7 @@ pub(crate) fn read(file: &Path, now_ms: u64, users: ImportedUsers) -> anyhow::Re
                 "the etcd snapshot has more than {BYTES_MAX} bytes of keys and values, which exceeds the \
                  largest quota of a store"
             );
-            Ok(pair(&key))
+            Ok(spill.take(|| pair(&key)))
         });
         read.map_err(|error| problem = Some(error)).ok()
     });
@@ -58,7 +58,7 @@ pub(crate) fn read(file: &Path, now_ms: u64, users: ImportedUsers) -> anyhow::Re
         unix_ms: now_ms,
         secret: None,
     };
-    let mut state = StateBytes::from(state.snapshot());
+    let mut state = StateBytes::of(&state.freeze(), &spill)?;
     let label = label.map(|label| serde_json::from_slice(&label));
     let label = label
         .transpose()
@@ -125,7 +125,7 @@ fn permission(stored: &etcd_api::snapshot::Permission) -> Option<Permission> {
 
 fn pair(key: &KeyValue) -> Pair {
     let record = Record {
-        value: Value::from(&key.value[..]),
+        value: Blob::from(&key.value[..]),
         created: key.create_revision,
         modified: key.mod_revision,
         version: key.version,
@@ -137,5 +137,5 @@ fn pair(key: &KeyValue) -> Pair {
     }
 }
 
-/// Limit for the imported keys and values, in bytes: the largest quota of a store, which is also etcd's.
+/// Limit for the imported keys and values, in bytes: the largest quota of a store.
 const BYTES_MAX: u64 = KV_STORAGE_BYTES_MAX.0;

@@ -23,7 +23,7 @@ use member::page::Section;
 use member::service::local::Local;
 use member::service::{Checked, Commands, Inputs, Member, Service, Started};
 use operator_api::ServiceKind;
-use replication::{Backup, State as _};
+use replication::Backup;
 
 /// The key-value store.
 pub struct Store;
@@ -47,7 +47,7 @@ impl Service for Store {
 
     /// Counts the users and roles, if the backup has any.
     fn verify(&self, backup: &Backup) -> anyhow::Result<Option<String>> {
-        let state = KvState::read(&mut *backup.state.open())?;
+        let state = backup.state.decode::<KvState>()?;
         let (users, roles) = (state.auth().users.len(), state.auth().roles.len());
         let enabled = if state.auth().is_enabled {
             "enabled"

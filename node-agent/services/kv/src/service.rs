@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use kv_server::server::{AdminTokens, LiveSettings, StatusHandle, load_tokens};
+use kv_server::server::{AdminTokens, LiveSettings, Quota, StatusHandle, load_tokens};
 use kv_server::{Metrics, Options};
 use member::config::{Effective, LiveConfig};
 use member::health::{ClientPorts, Port, Protocol};
@@ -18,9 +18,7 @@ use member::service::{Inputs, Member, Started, serve, start_node};
 use net::front::ClientCas;
 use operator_api::Bytes;
 use operator_api::config::group::{CLIENT_CA, CLIENT_CRL};
-use operator_api::config::{
-    KV_STORAGE_BYTES_MAX, KvSettings, ServiceSettings, kv_memory_for, kv_quota_within,
-};
+use operator_api::config::{KV_STORAGE_BYTES_MAX, KvSettings, ServiceSettings};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -76,12 +74,12 @@ pub(crate) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         }),
         ports: vec![kv_server::server::MEMBER_PORT],
         detail: Arc::new(move || {
-            let quotas = limits.borrow().quotas();
-            kv_server::server::detail(&state, member_address, quotas, &shown)
+            let quota = limits.borrow().quota;
+            kv_server::server::detail(&state, member_address, quota, &shown)
         }),
         content: Arc::new({
             let replica = replica.clone();
-            move || serde_json::json!({"journalTail": replica.local(kv_server::server::journal_tail)})
+            move || serde_json::json!({"journalTail": replica.glance(kv_server::server::journal_tail).unwrap_or_default()})
         }),
         probed,
         ..Started::new((node, config), client_address, serving)
@@ -148,15 +146,9 @@ fn live_settings(inputs: Inputs<'_>, admin: Option<Arc<dyn AdminTokens>>) -> any
     let (limits, is_cache) = (&kv.limits, inputs.effective.config.cache.is_some());
     let tokens = inputs.get("service.tokensFile", kv.tokens_file.as_ref());
     let tokens = tokens.or_else(|| closed::no_tokens(inputs.effective, kv));
-    let is_own_file = matches!(tokens, Some(base::TextInput::File(_)));
-    let tokens = tokens.map(load_tokens).transpose().map_err(|why| anyhow!(why))?;
-    // The operator sends the users once there is a leader. Until then their tokens are not wrong, and clients must retry.
-    let awaits_users = is_own_file
-        && !is_cache
-        && inputs.effective.config.kubernetes.is_some()
-        && tokens
-            .as_ref()
-            .is_some_and(|tokens| tokens.read(|tokens| tokens.count() == 0));
+    // In a pod, the file lacks the users, which the operator sends once there is a leader. Until then no token is wrong.
+    let is_in_pod = inputs.effective.config.kubernetes.is_some();
+    let awaits_users = is_in_pod && !is_cache && matches!(tokens, Some(base::TextInput::File(_)));
     let (cas, crls) = (
         inputs.get(CLIENT_CA, kv.client_ca_file.as_ref()),
         inputs.get(CLIENT_CRL, kv.client_crl_file.as_ref()),
@@ -171,36 +163,28 @@ fn live_settings(inputs: Inputs<'_>, admin: Option<Arc<dyn AdminTokens>>) -> any
         admin,
         settings: Arc::new(kv.clone()),
         // An edge cache is limited by its own budget, not by the group's quota.
-        quota_bytes: if is_cache {
-            u64::MAX
+        quota: if is_cache {
+            Quota::NONE
         } else {
-            quota(limits.storage_bytes_max)
+            quota(limits.storage_bytes_max, &inputs.effective.config.data_dir)
         },
-        tokens,
+        tokens: tokens.map(load_tokens).transpose().map_err(|why| anyhow!(why))?,
     })
 }
 
-/// The store's quota in bytes, capped at what fits into this member's memory, and at the supported maximum. Earlier
-/// versions accepted any value, so a configuration may exceed that.
-fn quota(wanted: Bytes) -> u64 {
-    if wanted > KV_STORAGE_BYTES_MAX {
+/// The limits of a store whose files are in `data_dir`.
+fn quota(wanted: Option<Bytes>, data_dir: &std::path::Path) -> Quota {
+    // Earlier versions accepted any value.
+    if let Some(wanted) = wanted.filter(|wanted| *wanted > KV_STORAGE_BYTES_MAX) {
         warn!(
             "storageBytesMax is {wanted}, but a store may hold {KV_STORAGE_BYTES_MAX} at most, so this \
              member uses that limit. A larger state could neither be sent to a new member nor be \
              restored from a backup"
         );
     }
-    let needed = kv_memory_for(wanted);
-    match memory::limit().filter(|limit| *limit < needed) {
-        Some(limit) => {
-            let quota = kv_quota_within(limit);
-            warn!(
-                "storageBytesMax needs {needed} of memory, but this member may use {limit}, so its quota is {quota}"
-            );
-            quota.0
-        }
-        None => wanted.min(KV_STORAGE_BYTES_MAX).0,
-    }
+    // A check of the configuration may run where the directory does not exist.
+    let volume = rustix::fs::statvfs(data_dir).map_or(0, |volume| volume.f_blocks * volume.f_frsize);
+    Quota::new(wanted, Bytes(volume), memory::limit())
 }
 
 // A full store must fit into a snapshot, including its MVCC history, which adds up to a quarter of the quota.

@@ -64,9 +64,10 @@ impl Replayed {
             let staged = disk::stage(&scratch.with_added_extension("base"), chunks).await?;
             anyhow::Ok((key, replay_of(&Backup::read(staged.path())?)?))
         };
-        let (key, replay) = opened
+        let (key, mut replay) = opened
             .await
             .with_context(|| format!("fetching the backup {name}"))?;
+        replay.spill_to(replication::Spill::beside(scratch));
         Ok(Self {
             index: replay.header().index,
             unix_ms: replay.header().unix_ms.max(unix_ms(name.taken())),

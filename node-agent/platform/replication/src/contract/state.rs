@@ -59,6 +59,12 @@ pub trait State: Default + Send + Sync + 'static {
         None
     }
 
+    /// Whether a member should not hold this state and that of a new snapshot at once. It then drops this one first, and
+    /// its readers wait until the snapshot is loaded.
+    fn is_large(&self) -> bool {
+        false
+    }
+
     /// Serialises the whole state, starting with a format version. Equal states give equal bytes.
     fn snapshot(&self) -> Vec<u8>;
 
@@ -87,7 +93,8 @@ pub trait State: Default + Send + Sync + 'static {
     fn restore(bytes: &[u8]) -> Result<Self, RestoreError>;
 
     /// Like [`State::restore`], from a reader. Override it if the state can be decoded without buffering the whole
-    /// snapshot.
+    /// snapshot. A state with [`Blob`](crate::Blob)s must, and must not read ahead: a blob's place in the file is where
+    /// `from` stands when it is decoded.
     ///
     /// # Errors
     /// As [`State::restore`], and when reading from `from` fails.

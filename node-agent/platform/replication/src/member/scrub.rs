@@ -1,4 +1,5 @@
-//! The scrub: a running member reads its files at a limited rate, and rewrites damaged ones from its state in memory.
+//! The scrub: a running member reads its files at a limited rate, and rewrites damaged ones from its state. If the
+//! damage has hit a blob of that state, the process ends, and its next start repairs the file from the peers.
 
 use std::fs::File;
 use std::io::{self, Read as _};

@@ -98,7 +98,8 @@ async fn start(
     let platform = member.platform.clone();
     let space = DiskSpace::new(platform, member.data.path(), wal.clone(), snapshots.clone());
     let (observer, repairs) = (member.hooks.observer.clone(), member.faults.repairs.clone());
-    let state_machine = StateMachine::new(member.applied.clone(), snapshots.clone(), observer, repairs);
+    let files = (snapshots.clone(), wal.clone());
+    let state_machine = StateMachine::new(member.applied.clone(), files, observer, repairs);
     let config = Arc::new(config(member.options.timing, &identity.group_id)?);
     let failed = |error: &dyn std::fmt::Display| StartError(format!("Raft did not start: {error}"));
 

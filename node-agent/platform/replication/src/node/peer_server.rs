@@ -354,12 +354,13 @@ impl peer_server::Peer for PeerServer {
             incoming = store(incoming, part.bytes).await?;
             next = parts.message().await?;
         }
-        // Reject a corrupt or unsupported snapshot here, before Raft sees it.
+        // Reject a corrupt or unsupported snapshot here, before Raft sees it. Beside a large state there is no room to decode it.
         let applied = self.member.applied.clone();
         let checked = blocking(move || {
             let snapshot = incoming.end().map_err(|error| error.to_string())?;
-            let install = applied.prepare(&snapshot).map_err(|error| error.to_string())?;
-            snapshot.prepare(install);
+            if !applied.is_large() {
+                snapshot.prepare(applied.prepare(&snapshot).map_err(|error| error.to_string())?);
+            }
             Ok::<_, String>(snapshot)
         });
         let snapshot = checked.await.map_err(stopped)?.map_err(Status::data_loss)?;
@@ -368,12 +369,14 @@ impl peer_server::Peer for PeerServer {
             snapshot,
         };
         self.expect_one_history(running, vote.into(), snapshot.meta.last_log_id)?;
+        let index = snapshot.meta.last_log_id.map(|id| id.index);
         running.hear_leader(vote.into(), Duration::ZERO).await;
         let response = running
             .raft
             .install_full_snapshot(vote.into(), snapshot)
             .await
             .map_err(stopped)?;
+        tracing::info!(index, "loaded the leader's snapshot");
         Ok(Response::new((&response.vote).into()))
     }
 

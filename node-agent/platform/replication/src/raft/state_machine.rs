@@ -1,7 +1,7 @@
-//! A service's state under Raft: applies entries in log order, in memory; snapshots are files.
+//! A service's state under Raft: applies entries in log order; snapshots are files.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 use std::{io, mem};
 
@@ -12,6 +12,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::warn;
+use wal::Wal;
 
 use crate::contract::config::{ConfigHistory, ConfigVersion, KeyChange};
 use crate::contract::observer::{Observation, ObserverSlot};
@@ -19,6 +20,8 @@ use crate::contract::repairs::{Repaired, Repairs};
 use crate::contract::state::{Frozen, Garbage, LogTime, RestoreError, State};
 use crate::contract::summary::EntrySummary;
 use crate::raft::clock::Clock;
+use crate::storage::blob::recent::RecentBlobs;
+use crate::storage::blob::{self, scope};
 use crate::storage::codec;
 use crate::storage::envelope::StateBytes;
 use crate::storage::facts::Facts;
@@ -41,6 +44,9 @@ const LONG_READ_PAUSE: Duration = Duration::from_millis(1);
 /// After this many attempts with a pause in between, `apply` blocks on the write lock, which also blocks new readers.
 /// Otherwise overlapping slow reads could starve it.
 const LONG_READS: u32 = 1000;
+
+/// How often a reader that waits for the lock checks whether a snapshot has begun to load.
+const GLANCE_PAUSE: Duration = Duration::from_millis(10);
 
 /// Why an entry cannot be applied on Raft's thread now.
 pub(crate) enum Deferred {
@@ -83,6 +89,10 @@ pub(crate) trait Machine: Send + Sync {
     fn renumber(&self, state: &StateBytes, number: u64) -> Result<Frozen, RestoreError>;
     /// Decodes a snapshot. The returned callback installs it as the current state.
     fn prepare(self: Arc<Self>, snapshot: &SnapshotData) -> Result<InstallState, RestoreError>;
+    /// See [`State::is_large`].
+    fn is_large(&self) -> bool;
+    /// Drops the state, and then loads a snapshot. Readers wait meanwhile. If that fails, the process ends.
+    fn replace(&self, snapshot: &SnapshotData);
     /// A separate, empty state of the same service.
     fn empty(&self) -> Arc<dyn Machine>;
     /// Makes the state's counters continue from `number`; see [`State::count_from`].
@@ -103,6 +113,8 @@ pub(crate) struct Applied<S> {
     index: watch::Sender<u64>,
     config: watch::Sender<ConfigHistory>,
     is_busy: watch::Sender<bool>,
+    /// True during [`Machine::replace`].
+    is_loading: AtomicBool,
     garbage: Mutex<Vec<Garbage>>,
     at_next_blank: Mutex<Option<oneshot::Sender<StateView>>>,
 }
@@ -149,6 +161,7 @@ impl<S: State> Applied<S> {
             index: watch::channel(0).0,
             config,
             is_busy: watch::channel(false).0,
+            is_loading: AtomicBool::new(false),
             garbage: Mutex::default(),
             at_next_blank: Mutex::default(),
         })
@@ -172,6 +185,43 @@ impl<S: State> Applied<S> {
     /// Reads the state under the lock.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&S) -> T) -> T {
         read(&self.held.read().state)
+    }
+
+    /// See [`Replica::glance`](crate::Replica::glance).
+    pub(crate) fn glance<T>(&self, read: impl FnOnce(&S) -> T) -> Option<T> {
+        while !self.is_loading.load(Ordering::Relaxed) {
+            if let Some(held) = self.held.try_read_for(GLANCE_PAUSE) {
+                return Some(read(&held.state));
+            }
+        }
+        None
+    }
+
+    fn load(&self, snapshot: &SnapshotData) -> Result<VersionedState<S>, RestoreError> {
+        let mut loaded = VersionedState {
+            state: snapshot.state.decode()?,
+            last: snapshot.meta.last_log_id,
+            membership: snapshot.meta.last_membership.clone(),
+            clock_ms: snapshot.clock_ms,
+            facts: snapshot.facts,
+            log_hash: snapshot.log_hash,
+            config: self.config.clone(),
+        };
+        loaded.set_wall_offset(snapshot.facts.wall_offset_ms);
+        Ok(loaded)
+    }
+
+    /// Returns the former state.
+    fn install(
+        &self,
+        held: &mut VersionedState<S>,
+        loaded: VersionedState<S>,
+        config: ConfigHistory,
+    ) -> VersionedState<S> {
+        let former = mem::replace(held, loaded);
+        self.config.send_replace(config);
+        self.publish_facts(held);
+        former
     }
 
     fn publish_facts(&self, held: &VersionedState<S>) {
@@ -260,32 +310,34 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn renumber(&self, state: &StateBytes, number: u64) -> Result<Frozen, RestoreError> {
-        let mut state = S::read(&mut *state.open())?;
+        let mut state = state.decode::<S>()?;
         state.count_from(number);
         Ok(state.freeze())
     }
 
     fn prepare(self: Arc<Self>, snapshot: &SnapshotData) -> Result<InstallState, RestoreError> {
-        let mut held = VersionedState {
-            state: S::read(&mut *snapshot.state.open())?,
-            last: snapshot.meta.last_log_id,
-            membership: snapshot.meta.last_membership.clone(),
-            clock_ms: snapshot.clock_ms,
-            facts: snapshot.facts,
-            log_hash: snapshot.log_hash,
-            config: self.config.clone(),
-        };
-        held.set_wall_offset(snapshot.facts.wall_offset_ms);
-        let config = snapshot.state.config.clone();
+        let (loaded, config) = (self.load(snapshot)?, snapshot.state.config.clone());
         Ok(Box::new(move || {
-            let mut locked = self.held.write();
-            let former = mem::replace(&mut *locked, held);
-            self.config.send_replace(config);
-            self.publish_facts(&locked);
-            drop(locked);
+            let former = self.install(&mut self.held.write(), loaded, config);
             // Free the old state only after releasing the lock, because freeing a large state takes a while.
             drop(former);
         }))
+    }
+
+    fn is_large(&self) -> bool {
+        self.read(S::is_large)
+    }
+
+    fn replace(&self, snapshot: &SnapshotData) {
+        self.is_loading.store(true, Ordering::Relaxed);
+        let mut held = self.held.write();
+        held.state = S::default();
+        heap::give_back();
+        match self.load(snapshot) {
+            Ok(loaded) => drop(self.install(&mut held, loaded, snapshot.state.config.clone())),
+            Err(error) => blob::end_process(&format!("the leader's snapshot cannot be loaded: {error}")),
+        }
+        self.is_loading.store(false, Ordering::Relaxed);
     }
 
     fn empty(&self) -> Arc<dyn Machine> {
@@ -345,7 +397,7 @@ impl<S: State> VersionedState<S> {
         }
         let (stamp, command) =
             codec::decode_command(proposal.payload()).map_err(|error| unreadable(error.to_string()))?;
-        let command = postcard::from_bytes(&command).map_err(|error| unreadable(error.to_string()))?;
+        let command = scope::decode_command(&command).map_err(|error| unreadable(error.to_string()))?;
         let at = LogTime {
             // Successive leaders' clocks may differ slightly, but the log's time never goes backwards.
             unix_ms: self.clock_ms.max(stamp.clock_ms),
@@ -395,6 +447,8 @@ impl<S: State> VersionedState<S> {
 pub(crate) struct StateMachine {
     applied: Arc<dyn Machine>,
     file: SnapshotFile,
+    wal: Wal,
+    blobs: RecentBlobs,
     observer: ObserverSlot,
     repairs: Repairs,
 }
@@ -402,13 +456,15 @@ pub(crate) struct StateMachine {
 impl StateMachine {
     pub(crate) fn new(
         applied: Arc<dyn Machine>,
-        file: SnapshotFile,
+        (file, wal): (SnapshotFile, Wal),
         observer: ObserverSlot,
         repairs: Repairs,
     ) -> Self {
         Self {
             applied,
             file,
+            wal,
+            blobs: RecentBlobs::default(),
             observer,
             repairs,
         }
@@ -416,16 +472,20 @@ impl StateMachine {
 
     /// Applies one entry without blocking Raft's only thread, which must keep sending heartbeats. Both waiting for a
     /// reader (a backup) and applying the entry (deleting a million keys) can take long.
-    async fn apply_one(&self, id: LogId, payload: EntryPayload) -> io::Result<Reply> {
+    async fn apply_one(&self, id: LogId, payload: &EntryPayload) -> io::Result<(Reply, scope::Created)> {
         for _ in 0..LONG_READS {
-            match self.applied.try_apply(id, &payload) {
-                Ok(reply) => return reply,
-                Err(Deferred::Long) => break,
-                Err(Deferred::Read) => tokio::time::sleep(LONG_READ_PAUSE).await,
+            match scope::changing(|| self.applied.try_apply(id, payload)) {
+                (Ok(reply), created) => return Ok((reply?, created)),
+                (Err(Deferred::Long), _) => break,
+                (Err(Deferred::Read), _) => tokio::time::sleep(LONG_READ_PAUSE).await,
             }
         }
-        let applied = self.applied.clone();
-        self.change_apart(move || applied.apply(id, &payload)).await
+        let (applied, payload) = (self.applied.clone(), payload.clone());
+        self.change_apart(move || {
+            let (reply, created) = scope::changing(|| applied.apply(id, &payload));
+            Ok((reply?, created))
+        })
+        .await
     }
 
     /// Changes the state on another thread.
@@ -492,7 +552,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let began = Instant::now();
         while let Some((entry, responder)) = entries.try_next().await? {
             let is_blank = matches!(entry.payload, EntryPayload::Blank);
-            let reply = self.apply_one(entry.log_id, entry.payload).await?;
+            let (reply, created) = self.apply_one(entry.log_id, &entry.payload).await?;
+            if let EntryPayload::Normal(proposal) = &entry.payload {
+                self.blobs.add(entry.log_id.index, proposal.payload(), created);
+                self.blobs.evict(|index| self.wal.locate(index));
+            }
             let waiting = is_blank.then(|| self.applied.at_next_blank().take()).flatten();
             if let Some(waiting) = waiting.filter(|waiting| !waiting.is_closed()) {
                 let applied = self.applied.clone();
@@ -528,6 +592,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.change_apart(move || {
             let install = match snapshot.prepared() {
                 Some(install) => install,
+                None if applied.is_large() => {
+                    return file.place(&snapshot).map(|()| applied.replace(&snapshot));
+                }
                 None => applied
                     .prepare(&snapshot)
                     .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?,
@@ -544,7 +611,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let file = self.file.clone();
         let snapshot = match blocking(move || file.open()).await? {
-            // The state in memory includes everything that the snapshot held.
+            // The state includes everything that the snapshot held, or ends the process if a blob of it is damaged.
             Err(error) if self.file.position().is_some() => {
                 let rewritten = self.get_snapshot_builder().await.build_snapshot().await?;
                 self.repairs.record(Repaired::Snapshot, &describe_damage(&error));

@@ -20,7 +20,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::contract::config::{ConfigHistory, ConfigVersion, HISTORY_BYTES_MAX, KEYS_BYTES_MAX};
-use crate::contract::state::Frozen;
+use crate::contract::state::{Frozen, RestoreError, State};
+use crate::storage::blob::scope::{self, Counted};
+use crate::storage::blob::spill::Spill;
 use crate::storage::log_hash::LogHash;
 
 const PREFIX_BYTES: usize = 16;
@@ -36,9 +38,9 @@ pub(crate) const PART_BYTES: usize = 256 << 10;
 /// A file is fsynced each time it has grown by this many bytes. Syncing gigabytes at the end would stall the WAL, which
 /// is on the same disk.
 const SYNC_BYTES: usize = 32 << 20;
-/// Maximum size of a state in a snapshot transfer or a backup, in bytes. A key-value store has a quota of up to 8 GiB,
+/// Maximum size of a state in a snapshot transfer or a backup, in bytes. A key-value store has a quota of up to 64 GiB,
 /// and uses a quarter more for its MVCC history.
-pub const STATE_BYTES_MAX: u64 = 12 << 30;
+pub const STATE_BYTES_MAX: u64 = 96 << 30;
 
 /// A serialised state, in memory or at the end of an immutable file. Clones share the bytes.
 #[derive(Debug, Clone)]
@@ -105,17 +107,48 @@ impl StateBytes {
         self
     }
 
+    /// The bytes of a state, in a temporary file of `spill`, or in memory if its volume takes none.
+    ///
+    /// # Errors
+    /// When serialising `state` fails.
+    pub fn of(state: &Frozen, spill: &Spill) -> io::Result<Self> {
+        let in_file = || {
+            let mut to = BufWriter::with_capacity(PART_BYTES, spill.new_file()?);
+            state(&mut to)?;
+            io::Result::Ok(Self::in_file(Arc::new(to.into_inner()?), 0))
+        };
+        in_file().or_else(|error| {
+            spill.warn(&error);
+            let mut bytes = Vec::new();
+            state(&mut bytes).map(|()| bytes.into())
+        })
+    }
+
+    /// Decodes the state. Its large [`Blob`](crate::Blob)s stay in the file, which must not change while they exist.
+    ///
+    /// # Errors
+    /// As [`State::read`].
+    pub fn decode<S: State>(&self) -> Result<S, RestoreError> {
+        match &self.location {
+            StateLocation::Memory(bytes) => S::read(&mut &bytes[..]),
+            StateLocation::File { file, from } => {
+                scope::reading((file.clone(), *from), buffered(file, *from), S::read)
+            }
+        }
+    }
+
     /// Returns a reader that starts at the first byte.
     #[must_use]
     pub fn open(&self) -> Box<dyn Read + Send + '_> {
         match &self.location {
             StateLocation::Memory(bytes) => Box::new(&bytes[..]),
-            StateLocation::File { file, from } => {
-                let rest = PositionalReader { file, at: *from };
-                Box::new(BufReader::with_capacity(PART_BYTES, rest))
-            }
+            StateLocation::File { file, from } => Box::new(buffered(file, *from)),
         }
     }
+}
+
+fn buffered(file: &File, at: u64) -> BufReader<PositionalReader<'_>> {
+    BufReader::with_capacity(PART_BYTES, PositionalReader { file, at })
 }
 
 impl<T: Into<Bytes>> From<T> for StateBytes {
@@ -353,7 +386,7 @@ impl Content<'_> {
     fn write_checksummed<W: Write>(&self, to: W) -> io::Result<(W, ChecksumVerifier)> {
         let check = ChecksumVerifier::default();
         let mut to = BufWriter::with_capacity(PART_BYTES, ChecksumWriter { to, check });
-        self.write(0, &mut to)?;
+        self.write(0, &mut Counted(&mut to))?;
         let ChecksumWriter { to, check } = to.into_inner().map_err(io::IntoInnerError::into_error)?;
         Ok((to, check))
     }

@@ -11,6 +11,7 @@ use crate::contract::config::{ConfigHistory, ConfigVersion};
 use crate::contract::recoverable::{Credentials, FileContent, Recoverable, StateChange};
 use crate::contract::state::{Frozen, LogTime, RestoreError, State};
 use crate::storage::backup::{Backup, BackupHeader, TakenBackup};
+use crate::storage::blob::spill::Spill;
 use crate::storage::facts::Stamp;
 use crate::storage::log_hash::LogHash;
 
@@ -98,6 +99,7 @@ pub struct Replay {
     config: ConfigHistory,
     state: Box<dyn AnyState>,
     mode: Mode,
+    spill: Option<Spill>,
 }
 
 #[derive(Clone, Copy)]
@@ -118,9 +120,15 @@ impl Replay {
             stamp: Stamp::new(backup.clock_ms(), backup.state.wall_offset_ms),
             log_hash: backup.state.log_hash,
             config: backup.state.config.clone(),
-            state: Box::new(S::read(&mut *backup.state.open())?),
+            state: Box::new(backup.state.decode::<S>()?),
             mode: Mode::Apply,
+            spill: None,
         })
+    }
+
+    /// Keeps the large values of later entries out of memory.
+    pub fn spill_to(&mut self, spill: Spill) {
+        self.spill = Some(spill);
     }
 
     /// Makes [`Replay::apply`] return the changes.
@@ -144,7 +152,11 @@ impl Replay {
                     unix_ms: self.stamp.clock_ms.max(entry.stamp().clock_ms),
                     index: entry.index,
                 };
-                let changes = self.state.replay(at, entry, self.mode)?;
+                let mut replay = || self.state.replay(at, entry, self.mode);
+                let changes = match &mut self.spill {
+                    Some(spill) => spill.take(replay)?,
+                    None => replay()?,
+                };
                 self.stamp = Stamp::new(at.unix_ms, entry.stamp().wall_offset_ms());
                 (self.header.unix_ms, self.header.index) = (self.stamp.wall_ms, at.index);
                 return Ok(changes);

@@ -27,6 +27,7 @@ use tracing::info;
 use crate::contract::config::ConfigHistory;
 use crate::contract::group::NodeId;
 use crate::contract::state::Frozen;
+use crate::storage::blob::scope;
 use crate::storage::codec;
 use crate::storage::envelope::{
     ChecksumVerifier, Content, PART_BYTES, STATE_BYTES_MAX, StateBytes, SyncingFile,
@@ -368,11 +369,12 @@ impl SnapshotFile {
         })
     }
 
-    /// Stores a snapshot, unless the current one is newer.
+    /// Stores a snapshot, unless the current one is newer. Its blobs then no longer need the log or an older snapshot.
     pub(crate) fn write(&self, view: &StateView) -> io::Result<SnapshotData> {
-        let written = self
-            .write_staged(view)
-            .and_then(|data| self.place(&data).map(|()| data));
+        let (staged, blobs) = scope::writing(|| self.write_staged(view));
+        let written = staged
+            .and_then(|data| self.place(&data).map(|()| data))
+            .inspect(|data| blobs.move_to(&data.file));
         let is_full = written.as_ref().is_err_and(is_disk_full);
         self.lacks_space.store(is_full, Ordering::Relaxed);
         written

@@ -20,7 +20,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
             Wal::open(&directory.path().join("log"), wal::Options::default()).expect("a fresh log opens");
         let state_machine = StateMachine::new(
             Applied::<Ledger>::new(),
-            SnapshotFile::new(directory.path()),
+            (SnapshotFile::new(directory.path()), wal.clone()),
             Default::default(),
             crate::Repairs::new(Default::default(), directory.path()),
         );

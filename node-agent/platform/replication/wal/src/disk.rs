@@ -64,6 +64,10 @@ pub(crate) trait File: Send + Sync + 'static {
     /// After a failed fsync, Linux marks pages as clean although they never reached the disk. A restarted process would
     /// read and acknowledge bytes that the next power failure loses.
     fn forget_cached(&self);
+    /// The operating system's file; `None` for a simulated one.
+    fn real(self: Arc<Self>) -> Option<Arc<fs::File>> {
+        None
+    }
 }
 
 /// A real directory, locked against other processes for as long as this lives.
@@ -174,6 +178,10 @@ impl Disk for Directory {
 }
 
 impl File for fs::File {
+    fn real(self: Arc<Self>) -> Option<Arc<fs::File>> {
+        Some(self)
+    }
+
     fn bytes(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }

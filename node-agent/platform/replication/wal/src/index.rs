@@ -234,6 +234,12 @@ impl Index {
         index >= self.end() - self.window.len() as u64
     }
 
+    /// The segment and the offset of an entry's record, and whether it is still to be written there.
+    pub(crate) fn home(&self, index: u64) -> Option<(u64, u32, bool)> {
+        let slot = self.slot(index)?;
+        Some((slot.home, slot.offset, slot.home & PENDING != 0))
+    }
+
     /// Bytes of the payloads of all entries after this one.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
         let before = (index + 1).saturating_sub(self.first);

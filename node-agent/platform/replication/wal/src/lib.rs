@@ -6,7 +6,7 @@
 //! A commit of 300 bytes costs about one 4 KiB page. Segments are preallocated with zeros, so an append changes no
 //! metadata. (Large batches gain little from that, so their segments are only allocated.)
 //! All waiting callers share one write and one fsync (group commit), which also carries the commit index.
-//! Obsolete segments are recycled by renaming. `writer` is the only thread that writes batches, and `preparer` is the
+//! Obsolete segments are recycled by renaming, unless a caller of [`Wal::locate`] still holds one. `writer` is the only thread that writes batches, and `preparer` is the
 //! thread that has the next segment ready.
 //!
 //! Writes go through the page cache. With `O_DIRECT`, a put by a single client cost three members 23 to 25 KiB of disk
@@ -100,7 +100,7 @@ pub use disk::is_damage;
 pub use outline::{Outline, Run};
 pub use salvage::Salvage;
 pub use types::{
-    Done, Durability, ENTRY_BYTES_MAX, Entry, OpenError, Options, Position, QUEUE_BYTES_MAX, Recovered, Room,
-    Space, Stats, Vote,
+    Done, Durability, ENTRY_BYTES_MAX, Entry, OpenError, Options, PayloadPlace, Position, QUEUE_BYTES_MAX,
+    Recovered, Room, Space, Stats, Vote,
 };
 pub use wal::Wal;

@@ -102,7 +102,9 @@ impl Preparer {
             .file
             .bytes()
             .is_ok_and(|b| b >= self.shared.options.segment_bytes_checked());
-        let keep = fits && self.spares.len() < SPARES_MAX;
+        // A caller of `Wal::locate` may still read the file, which must then not be overwritten.
+        let is_lent = Arc::strong_count(&segment.file) > 1;
+        let keep = fits && !is_lent && self.spares.len() < SPARES_MAX;
         let spare = spare_name(segment.sequence);
         let gone = if keep {
             disk.rename(&used, &spare)

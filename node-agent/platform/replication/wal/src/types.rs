@@ -210,3 +210,14 @@ pub enum OpenError {
         directory: PathBuf,
     },
 }
+
+/// The result of [`Wal::locate`](crate::Wal::locate).
+#[derive(Debug)]
+pub enum PayloadPlace {
+    /// In this file, from this offset on.
+    At(std::sync::Arc<std::fs::File>, u64),
+    /// The entry has not been written yet.
+    Pending,
+    /// The log lacks the entry, or its disk is simulated.
+    Nowhere,
+}

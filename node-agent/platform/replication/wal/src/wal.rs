@@ -18,8 +18,8 @@ use crate::recovery;
 use crate::segment::SEGMENT_HEAD;
 use crate::shared::{Op, Request, Shared, State, failure, storage_full};
 use crate::types::{
-    Done, ENTRY_BYTES_MAX, Entry, OpenError, Options, Position, QUEUE_BYTES_MAX, Recovered, Room, Space,
-    Stats, Vote,
+    Done, ENTRY_BYTES_MAX, Entry, OpenError, Options, PayloadPlace, Position, QUEUE_BYTES_MAX, Recovered,
+    Room, Space, Stats, Vote,
 };
 use crate::writer::Writer;
 
@@ -280,6 +280,21 @@ impl Wal {
         }
         entries.append(&mut found);
         Ok(true)
+    }
+
+    /// Where an entry's payload is on the disk. It stays there while the caller holds the file, also after a purge.
+    #[must_use]
+    pub fn locate(&self, index: u64) -> PayloadPlace {
+        let state = self.handle.shared.lock();
+        match state.index.home(index) {
+            Some((.., true)) => PayloadPlace::Pending,
+            Some((segment, offset, false)) => {
+                let file = state.segments.get(&segment).and_then(|it| it.file.clone().real());
+                let offset = u64::from(offset) + RECORD_HEAD as u64;
+                file.map_or(PayloadPlace::Nowhere, |file| PayloadPlace::At(file, offset))
+            }
+            None => PayloadPlace::Nowhere,
+        }
     }
 
     /// Whether all entries from `index` on are cached, so that [`Wal::entries`] does not block on the disk.

@@ -41,6 +41,18 @@ impl From<&[u8]> for Value {
     }
 }
 
+impl From<Arc<[u8]>> for Value {
+    fn from(bytes: Arc<[u8]>) -> Self {
+        Self(bytes)
+    }
+}
+
+impl From<Value> for Arc<[u8]> {
+    fn from(value: Value) -> Self {
+        value.0
+    }
+}
+
 impl From<&str> for Value {
     fn from(text: &str) -> Self {
         Self(text.as_bytes().into())

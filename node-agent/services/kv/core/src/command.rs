@@ -329,7 +329,7 @@ pub enum Outcome {
     /// Nothing changed: a swap found a different value, or the key, journal or alarm to remove does not exist.
     Differs {
         /// The current value; `None` if the key does not exist.
-        value: Option<Value>,
+        value: Option<replication::Blob>,
         /// The store's revision at which the value was written; 0 for an absent key.
         revision: u64,
     },

@@ -7,15 +7,21 @@
 
 mod deletions;
 mod events;
+mod undo;
+mod versions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use replication::Blob;
 use serde::{Deserialize, Serialize};
 
-use crate::{Declined, Key, KvState, Outcome, Pair, Range, Record, Span, Value};
+use crate::{Declined, Key, KvState, Outcome, Pair, Range, Record, Span};
 pub(crate) use deletions::Deletions;
-pub(crate) use events::{Chunk, EventLog};
+use events::Chunk;
+pub(crate) use events::EventLog;
+pub(crate) use undo::Undo;
+use versions::Versions;
 
 /// Maximum number of events while MVCC history is disabled.
 const EVENTS_MAX: usize = 16_384;
@@ -23,6 +29,12 @@ const EVENTS_MAX: usize = 16_384;
 const BYTES_MAX: u64 = 8 << 20;
 /// Overhead of an event's [`Trace`] in bytes, counted against the history's size limit.
 const TRACE_COST: u64 = 200;
+
+/// A compaction that leaves at most this many events indexes them again, which takes a few milliseconds.
+const REINDEXED_MAX: usize = if cfg!(test) { 6 } else { 8192 };
+
+/// A former index and compacted events, which take long to free.
+pub(crate) type Removed = (Versions, VecDeque<Arc<Chunk>>);
 
 /// A put or delete of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +44,7 @@ pub struct Event {
     /// The key that changed.
     pub key: Key,
     /// The new value; `None` if the key was deleted.
-    pub value: Option<Value>,
+    pub value: Option<Blob>,
     /// The event's MVCC metadata; `None` if the event predates MVCC history. Edge caches do not receive this field, and
     /// snapshots store it in a separate section.
     #[serde(skip)]
@@ -64,6 +76,12 @@ pub(crate) struct History {
     /// Events up to and including this revision have been dropped.
     compacted: u64,
     events: EventLog,
+    /// The index of the events that have a [`Trace`].
+    #[serde(skip)]
+    versions: Versions,
+    /// Compacted events that `versions` still lists. Unlisting them all at once would hold up the store.
+    #[serde(skip)]
+    retired: VecDeque<Arc<Chunk>>,
     #[serde(skip)]
     mvcc: Option<MvccWindow>,
     /// `None` before log format 5. Snapshots store them in a separate section.
@@ -159,9 +177,36 @@ impl History {
         &self.events
     }
 
-    /// Lets the snapshot reader attach the traces to the events.
-    pub(crate) const fn events_mut(&mut self) -> &mut EventLog {
-        &mut self.events
+    /// The traces in event order, each with whether it is the first one of its key.
+    pub(crate) fn traces(&self) -> impl Iterator<Item = (&Trace, bool)> {
+        let first = self.events.first();
+        (first..)
+            .zip(self.events.iter())
+            .filter_map(move |(number, event)| {
+                let trace = event.trace.as_deref()?;
+                Some((
+                    trace,
+                    self.versions.get(&event.key)?.first_from(first) == Some(number),
+                ))
+            })
+    }
+
+    /// Gives the newest `count` events of a snapshot their traces. `next` gets the key's previous event that has one.
+    pub(crate) fn add_traces<E>(
+        &mut self,
+        count: usize,
+        mut next: impl FnMut(Option<&Event>) -> Result<Trace, E>,
+    ) -> Result<(), E> {
+        let mut plain = std::mem::take(&mut self.events);
+        while let Some(mut event) = plain.pop_oldest() {
+            if plain.len() < count {
+                let previous = self.versions.get(&event.key);
+                event.trace =
+                    Some(next(previous.and_then(|numbers| self.events.get(numbers.last())))?.into());
+            }
+            self.append(event);
+        }
+        Ok(())
     }
 
     /// Enables MVCC history from `revision` on. If it is already enabled, only the size limit changes.
@@ -193,9 +238,9 @@ impl History {
         since.max(self.compacted).saturating_add(1)
     }
 
-    /// Removes the events before `revision`, and returns most of them for the caller to free. `None` if the revision is
-    /// already compacted or MVCC history is disabled.
-    pub(crate) fn compact(&mut self, revision: u64) -> Option<Vec<Arc<Chunk>>> {
+    /// Removes the events before `revision`, and returns what the caller should free. `None` if the revision is already
+    /// compacted or MVCC history is disabled.
+    fn compact(&mut self, revision: u64) -> Option<Removed> {
         let from = self.readable_from();
         let mvcc = self
             .mvcc
@@ -206,7 +251,38 @@ impl History {
         if self.deletions.is_some() {
             self.set_deletions(Deletions::new(self.compacted + 1));
         }
-        Some(self.events.remove_before(revision))
+        self.retired.extend(self.events.remove_chunks_before(revision));
+        while self
+            .events
+            .iter()
+            .next()
+            .is_some_and(|event| event.revision < revision)
+        {
+            self.pop_oldest();
+        }
+        if self.events.len() > REINDEXED_MAX {
+            return Some(Removed::default());
+        }
+        let garbage = (
+            std::mem::take(&mut self.versions),
+            std::mem::take(&mut self.retired),
+        );
+        for (number, event) in (self.events.first()..).zip(self.events.iter()) {
+            if event.trace.is_some() {
+                self.versions.add(event.key.clone(), number);
+            }
+        }
+        Some(garbage)
+    }
+
+    /// Unlists and frees one chunk of compacted events.
+    pub(crate) fn tidy(&mut self) {
+        if let Some(chunk) = self.retired.pop_front() {
+            let end = self.events.first();
+            chunk
+                .events()
+                .for_each(|event| self.versions.forget(&event.key, end));
+        }
     }
 
     /// Evicts the events up to and including `revision`.
@@ -224,8 +300,21 @@ impl History {
 
     /// Appends an event, and evicts the oldest ones beyond the limits. Revisions must not decrease.
     pub(crate) fn push(&mut self, event: Event) {
-        self.events.push(event);
+        self.append(event);
         self.evict();
+    }
+
+    fn append(&mut self, event: Event) {
+        if event.trace.is_some() {
+            self.versions.add(event.key.clone(), self.events.end());
+        }
+        self.events.push(event);
+    }
+
+    fn pop_oldest(&mut self) -> Option<Event> {
+        let oldest = self.events.pop_oldest()?;
+        self.versions.forget(&oldest.key, self.events.first());
+        Some(oldest)
     }
 
     fn evict(&mut self) {
@@ -240,7 +329,7 @@ impl History {
     }
 
     fn drop_oldest(&mut self) {
-        if let Some(oldest) = self.events.pop_oldest() {
+        if let Some(oldest) = self.pop_oldest() {
             self.compacted = oldest.revision;
             if let (None, Some(deletions)) = (&oldest.value, &mut self.deletions) {
                 Arc::make_mut(deletions).record(&oldest.key, oldest.revision);
@@ -257,29 +346,13 @@ impl History {
         }
         Ok(self.events.since(revision))
     }
-
-    /// The keys of a span that changed after a readable revision, each with its record at that revision; `None` if the key
-    /// did not exist then.
-    pub(crate) fn replaced_after(&self, revision: u64, span: &Span) -> BTreeMap<&Key, Option<&Record>> {
-        let mut replaced = BTreeMap::new();
-        for event in self.events.since(revision + 1) {
-            if let Some(trace) = &event.trace
-                && span.has(&event.key)
-            {
-                // The first event of a key after `revision` holds, as its replaced record, what the key was at
-                // `revision`.
-                replaced.entry(&event.key).or_insert(trace.before.as_ref());
-            }
-        }
-        replaced
-    }
 }
 
 impl Event {
     /// Size of the key and the value in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.key.len() + self.value.as_ref().map_or(0, |value| value.as_ref().len())
+        self.key.len() + self.value.as_ref().map_or(0, Blob::len)
     }
 
     /// Bytes of memory that a copy of the event takes or keeps from being freed.
@@ -370,7 +443,7 @@ impl KvState {
             modified: (revision, revision),
             ..Range::now(span.clone())
         };
-        let event = |key: Key, value: Option<Value>, record: &Record| Event {
+        let event = |key: Key, value: Option<Blob>, record: &Record| Event {
             revision,
             key,
             value,
@@ -443,7 +516,7 @@ impl KvState {
         if revision > self.revision {
             Outcome::Declined(Declined::Future)
         } else if let Some(removed) = self.history.compact(revision) {
-            self.garbage.extend(removed);
+            self.garbage.push(removed);
             self.done()
         } else {
             Outcome::Declined(Declined::Compacted)
@@ -459,7 +532,7 @@ mod tests {
         Event {
             revision,
             key: "k".into(),
-            value: Some(Value::from(&vec![b'v'; bytes][..])),
+            value: Some(Blob::from(&vec![b'v'; bytes][..])),
             trace: None,
         }
     }

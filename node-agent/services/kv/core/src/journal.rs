@@ -6,7 +6,8 @@ use std::sync::Arc;
 use replication::LogTime;
 use serde::{Deserialize, Serialize};
 
-use crate::{Compacted, KvState, Outcome, Value};
+use crate::keyspace::off_memory;
+use crate::{Blob, Compacted, KvState, Outcome, Value};
 
 /// Maximum number of journals.
 pub(crate) const JOURNALS_MAX: usize = 1024;
@@ -25,7 +26,7 @@ pub struct Entry {
     /// Time of the Raft log entry that appended it, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
     /// Content of the entry.
-    pub value: Value,
+    pub value: Blob,
 }
 
 /// Jumps in a journal's numbering, caused by restores from backups. Maps the number of a retained entry to the number
@@ -39,6 +40,8 @@ pub(crate) struct Journals {
     bytes: u64,
     #[serde(skip)]
     entries: u64,
+    #[serde(skip)]
+    off_memory: u64,
 }
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
@@ -51,6 +54,9 @@ struct Journal {
     gaps: Gaps,
     #[serde(skip)]
     bytes: usize,
+    /// The sum of [`off_memory`] over the entries.
+    #[serde(skip)]
+    off_memory: u64,
 }
 
 impl Journals {
@@ -58,7 +64,9 @@ impl Journals {
     pub(crate) fn index(&mut self) {
         for journal in self.journals.values_mut() {
             journal.bytes = journal.entries.iter().map(Entry::bytes).sum();
+            journal.off_memory = journal.entries.iter().map(|entry| off_memory(&entry.value)).sum();
         }
+        self.off_memory = self.journals.values().map(|journal| journal.off_memory).sum();
         self.bytes = self.journals.values().map(|journal| journal.bytes as u64).sum();
         self.entries = self.journals.values().map(Journal::count).sum();
     }
@@ -71,6 +79,11 @@ impl Journals {
     /// Total size of all entries in bytes.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The part of [`Journals::bytes`] that takes no memory.
+    pub(crate) const fn off_memory(&self) -> u64 {
+        self.off_memory
     }
 
     /// How many entries there are in all journals.
@@ -120,9 +133,11 @@ impl Journals {
         });
         self.bytes -= journal.bytes as u64;
         self.entries -= journal.count();
+        self.off_memory -= journal.off_memory;
         journal.append(entry);
         self.bytes += journal.bytes as u64;
         self.entries += journal.count();
+        self.off_memory += journal.off_memory;
         Outcome::Appended {
             index: journal.last(),
         }
@@ -135,6 +150,7 @@ impl Journals {
         };
         self.bytes -= journal.bytes as u64;
         self.entries -= journal.count();
+        self.off_memory -= journal.off_memory;
         true
     }
 
@@ -188,11 +204,13 @@ impl Journal {
 
     fn append(&mut self, entry: Entry) {
         self.bytes += entry.bytes();
+        self.off_memory += off_memory(&entry.value);
         self.entries.push_back(entry);
         // A single entry that is larger than the limit stays until the next one comes.
         while self.entries.len() > ENTRIES_MAX || (self.bytes > BYTES_MAX && self.entries.len() > 1) {
             if let Some(oldest) = self.entries.pop_front() {
                 self.bytes -= oldest.bytes();
+                self.off_memory -= off_memory(&oldest.value);
                 let number = self.dropped + 1;
                 self.dropped = self.gaps.remove(&number).map_or(number, |next| next - 1);
             }
@@ -217,7 +235,7 @@ impl Journal {
 
 impl Entry {
     fn bytes(&self) -> usize {
-        self.value.as_ref().len()
+        self.value.len()
     }
 }
 
@@ -253,7 +271,7 @@ impl KvState {
     pub(crate) fn append(&mut self, at: LogTime, journal: Arc<str>, value: Value) -> Outcome {
         let entry = Entry {
             unix_ms: self.wall_ms(at.unix_ms),
-            value,
+            value: Blob::new(value),
         };
         // In a restored group, number a new journal's entries from a counter that has jumped to the time of the restore.
         // The original group may have had a journal of the same name, and its entry numbers must not be reused.

@@ -4,17 +4,17 @@
 
 mod tree;
 
-use replication::NodeId;
+use replication::{Blob, NodeId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{End, Key, KvState, Span, Value};
-pub(crate) use tree::Tree;
+use crate::{Key, KvState, Span};
+pub(crate) use tree::{Iter as TreeIter, Tree};
 
 /// A stored value with its metadata. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
     /// The stored bytes.
-    pub value: Value,
+    pub value: Blob,
     /// The store's revision at which the value was written.
     pub revision: u64,
     /// When the value was written, in milliseconds since the Unix epoch: the time of the log entry, or for an offline
@@ -76,7 +76,7 @@ impl Item {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// The stored bytes.
-    pub value: Value,
+    pub value: Blob,
     /// The revision at which the key was created.
     pub created: u64,
     /// The revision at which the value was written.
@@ -92,6 +92,7 @@ pub struct Record {
 pub(crate) struct Keyspace {
     items: Tree<Item>,
     bytes: u64,
+    off_memory: u64,
 }
 
 /// Iterator over a part of a [`Keyspace`], in key order. It knows its length.
@@ -107,17 +108,17 @@ impl Keyspace {
         self.bytes
     }
 
+    /// The sum of [`off_memory`] over all values.
+    pub(crate) const fn off_memory(&self) -> u64 {
+        self.off_memory
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Item> {
         self.items.get(key)
     }
 
     pub(crate) fn range(&self, span: &Span) -> Items<'_> {
-        let items = self.items.starting_at(&span.key);
-        match &span.end {
-            End::Here => items.only(&span.key),
-            End::Before(end) => items.before(end),
-            End::Nowhere => items,
-        }
+        self.items.range(span)
     }
 
     pub(crate) fn iter(&self) -> Items<'_> {
@@ -134,11 +135,15 @@ impl Keyspace {
     ) -> (Key, Option<Item>) {
         self.bytes += key.len() as u64;
         let (key, previous) = self.items.upsert(key, |previous| {
-            let item = build(previous);
+            let item = build(previous.as_deref());
             self.bytes += item.value.len() as u64;
+            self.off_memory += off_memory(&item.value);
             item
         });
         self.bytes -= previous.as_ref().map_or(0, |previous| size(&key, previous));
+        self.off_memory -= previous
+            .as_ref()
+            .map_or(0, |previous| off_memory(&previous.value));
         (key, previous)
     }
 
@@ -146,6 +151,7 @@ impl Keyspace {
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<(Key, Item)> {
         let (key, item) = self.items.remove(key)?;
         self.bytes -= size(&key, &item);
+        self.off_memory -= off_memory(&item.value);
         Some((key, item))
     }
 
@@ -168,13 +174,26 @@ impl<'de> Deserialize<'de> for Keyspace {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let items = Tree::<Item>::deserialize(deserializer)?;
         let bytes = items.starting_at(b"").map(|(key, item)| size(key, item)).sum();
-        Ok(Self { items, bytes })
+        let off_memory = items
+            .starting_at(b"")
+            .map(|(_, item)| off_memory(&item.value))
+            .sum();
+        Ok(Self {
+            items,
+            bytes,
+            off_memory,
+        })
     }
 }
 
 /// Size of a key and its value in bytes.
 pub(crate) fn size(key: &[u8], item: &Item) -> u64 {
     (key.len() + item.value.len()) as u64
+}
+
+/// By how many bytes a value takes less memory than its length, because it is served from the disk.
+pub(crate) fn off_memory(value: &Blob) -> u64 {
+    (value.len() - Blob::memory_of(value.len())) as u64
 }
 
 impl KvState {

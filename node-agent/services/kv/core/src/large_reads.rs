@@ -12,7 +12,7 @@ use replication::LogTime;
 use crate::etcd::{Step as EtcdStep, Txn};
 use crate::read_limits::ReadBudget;
 use crate::session::VALUE_BYTES_KEPT_MAX;
-use crate::{Change, KvState, Outcome, Owner, Request, Step, StepResult, native};
+use crate::{Blob, Change, KvState, Outcome, Owner, Request, Step, StepResult, native};
 
 /// Identifies a request in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -138,6 +138,20 @@ impl Outcome {
             Self::Transacted { made, .. } => made.iter().map(found).sum(),
             Self::Txn { done, .. } => done.bytes(),
             _ => 0,
+        }
+    }
+
+    /// The stored values in the outcome.
+    pub fn values_mut(&mut self) -> Vec<&mut Blob> {
+        match self {
+            Self::Differs { value, .. } => value.iter_mut().collect(),
+            Self::Transacted { made, .. } => Vec::from_iter(made.iter_mut().filter_map(|made| match made {
+                StepResult::Found { value, .. } => value.as_mut(),
+                _ => None,
+            })),
+            Self::Txn { done, .. } => done.values_mut(),
+            Self::Withheld { fallback, .. } => fallback.values_mut(),
+            _ => Vec::new(),
         }
     }
 

@@ -1,7 +1,8 @@
 //! The replicated state machine of the key-value store.
 //!
 //! The crate is pure: [`KvState`] takes a log entry and its time, and returns the outcomes. It has no I/O, clock or
-//! randomness, so every member computes the same state.
+//! randomness, so every member computes the same state. Its values are [`Blob`]s, whose bytes may be on the disk. Only a
+//! comparison, a sort, a hash or a snapshot reads them here.
 //!
 //! - `command`: the log entries and their outcomes
 //! - `apply`: deduplicates each request (`session`, `owner`) and dispatches it
@@ -80,6 +81,7 @@ pub use offline::{OfflineWrite, Policy};
 pub use owner::{Caller, Owner};
 pub use quota::cost;
 pub use range::{Found, Pair, PairRef, Range, Scan};
+pub use replication::Blob;
 use session::Sessions;
 pub use span::{End, Span};
 pub use view::View;
@@ -117,8 +119,8 @@ pub struct KvState {
     wall_offset_ms: i64,
     /// Only for metrics: no snapshot holds it, and no outcome depends on it.
     counts: WriteCounts,
-    /// The events that the last command has compacted away; see [`State::take_garbage`].
-    garbage: Vec<Arc<history::Chunk>>,
+    /// What the last command has compacted away; see [`State::take_garbage`].
+    garbage: Vec<history::Removed>,
     /// The effects of the current command, only while an archived log is being listed.
     described: Option<Vec<replication::StateChange>>,
 }
@@ -167,6 +169,7 @@ impl State for KvState {
         let command = planted::before(self, at, command);
         let Command::Batch(requests) = command;
         self.garbage.clear();
+        self.history.tidy();
         self.expire(at);
         requests
             .into_iter()
@@ -184,6 +187,10 @@ impl State for KvState {
 
     fn take_garbage(&mut self) -> Option<Garbage> {
         (!self.garbage.is_empty()).then(|| -> Garbage { Box::new(std::mem::take(&mut self.garbage)) })
+    }
+
+    fn is_large(&self) -> bool {
+        self.keyspace.len() + self.history.events().len() >= effort::SMALL_STORE
     }
 
     fn snapshot(&self) -> Vec<u8> {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use kv_api::Row;
-use replication::LogTime;
+use replication::{Blob, LogTime};
 use serde::{Deserialize, Serialize};
 
 use crate::read_limits::ReadBudget;
@@ -27,7 +27,7 @@ pub enum StepResult {
     /// The result of a `Get`.
     Found {
         /// The value; `None` if the key does not exist.
-        value: Option<Value>,
+        value: Option<Blob>,
         /// The revision at which the value was written; 0 if the key does not exist.
         revision: u64,
     },
@@ -50,7 +50,7 @@ impl KvState {
         }
         let revision = self.put(
             key.into(),
-            value,
+            Blob::new(value),
             Some(lifetime),
             WriteOrigin::quorum(self.wall_ms(at.unix_ms)),
         );
@@ -74,7 +74,7 @@ impl KvState {
         lifetime: Lifetime,
     ) -> Outcome {
         let item = self.get(&*key);
-        if item.map_or(old.is_empty(), |item| item.value == *old) {
+        if item.map_or(old.is_empty(), |item| item.value.is(old.as_ref())) {
             self.apply_set(at, key, new, lifetime)
         } else {
             Outcome::differs(item)
@@ -167,6 +167,7 @@ impl From<Step> for Op {
     }
 }
 
+/// It blocks on the disk unless [`Outcome::values_mut`] are loaded.
 impl From<&StepResult> for Row {
     fn from(result: &StepResult) -> Self {
         match result {
@@ -180,7 +181,7 @@ impl From<&StepResult> for Row {
                 revision,
             } => Self {
                 valid: Some(true),
-                value: value.clone(),
+                value: value.read().into(),
                 revision: Some(*revision),
                 ..Self::default()
             },
@@ -205,11 +206,11 @@ pub(crate) fn without_large_values(results: &[StepResult], bytes_max: usize) -> 
         .map(|one| match one {
             StepResult::Found {
                 value: Some(value), ..
-            } if value.as_ref().len() > bytes_left => StepResult::Forgotten,
+            } if value.len() > bytes_left => StepResult::Forgotten,
             StepResult::Found {
                 value: Some(value), ..
             } => {
-                bytes_left -= value.as_ref().len();
+                bytes_left -= value.len();
                 one.clone()
             }
             _ => one.clone(),

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::session::{Admission, Attempt};
 use crate::write::WriteOrigin;
-use crate::{Item, KvState, Lifetime, Merged, Outcome, Owner, Value};
+use crate::{Blob, Item, KvState, Lifetime, Merged, Outcome, Owner, Value};
 
 /// For each member, how many dropped writes are tracked by sequence number. Older ones are only counted.
 const DROPPED_MAX: usize = 1024;
@@ -177,7 +177,12 @@ impl KvState {
             member,
             number: write.number,
         };
-        let revision = self.put(write.key.into(), value, Some(Lifetime::Forever), origin);
+        let revision = self.put(
+            write.key.into(),
+            Blob::new(value),
+            Some(Lifetime::Forever),
+            origin,
+        );
         Outcome::Done { revision }
     }
 

@@ -30,6 +30,12 @@ impl KvState {
             + self.leader_timed_leases() as u64 * LEASE_COST
     }
 
+    /// The part of [`KvState::used`] that stays in memory, which is everything but the large values.
+    #[must_use]
+    pub fn memory(&self) -> u64 {
+        self.used() - self.keyspace.off_memory() - self.journals.off_memory()
+    }
+
     /// An upper bound on the bytes that a change would add to [`KvState::used`].
     #[must_use]
     pub fn growth(&self, change: &Change) -> u64 {

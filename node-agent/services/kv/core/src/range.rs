@@ -3,14 +3,15 @@
 //! [`KvState::scan`] iterates over a span of keys. [`KvState::find`] builds on it, and adds an older revision, filters,
 //! sorting and a limit. An older revision is the current keyspace with the later events of the history undone.
 
-use std::collections::btree_map;
 use std::iter::Peekable;
 
+use replication::Blob;
 use serde::{Deserialize, Serialize};
 
-use crate::keyspace::{Items, Keyspace};
+use crate::history::Undo;
+use crate::keyspace::Items;
 use crate::leases::Leases;
-use crate::{Declined, End, Item, Key, KvState, Record, Span, Value};
+use crate::{Declined, End, Item, Key, KvState, Record, Span};
 
 /// A sorted range with a limit buffers at least this many keys beyond the limit before it sorts and truncates.
 const SORTED_SURPLUS_MIN: usize = 1024;
@@ -99,10 +100,9 @@ enum KeyVersion<'a> {
 #[derive(Debug)]
 pub struct Scan<'a> {
     leases: &'a Leases,
-    keyspace: &'a Keyspace,
     current: Peekable<Items<'a>>,
-    /// The keys that changed after the revision, with their records at the revision. These override `current`.
-    replaced: Peekable<btree_map::IntoIter<&'a Key, Option<&'a Record>>>,
+    /// For an older revision, the records that override `current`.
+    undo: Option<Undo<'a>>,
 }
 
 impl KvState {
@@ -115,16 +115,27 @@ impl KvState {
     /// Iterates over the keys of a span at a revision; 0 means the current one. The result is exact only if
     /// [`KvState::check_revision`] accepts the revision.
     pub(crate) fn scan_at(&self, span: &Span, revision: u64) -> Scan<'_> {
-        let replaced = match revision > 0 && revision < self.revision {
-            true => self.history.replaced_after(revision, span).into_iter(),
-            false => btree_map::IntoIter::default(),
-        };
         Scan {
             leases: &self.leases,
-            keyspace: &self.keyspace,
             current: self.keyspace.range(span).peekable(),
-            replaced: replaced.peekable(),
+            undo: self.is_past(revision).then(|| self.history.undo(revision, span)),
         }
+    }
+
+    const fn is_past(&self, revision: u64) -> bool {
+        revision > 0 && revision < self.revision
+    }
+
+    /// The number of keys that a range's span has at its revision. `rest` is its scan, which has passed `passed` of them.
+    fn count(&self, range: &Range, passed: usize, rest: &Scan<'_>) -> u64 {
+        if rest.undo.is_none() {
+            return (passed + rest.current.len()) as u64;
+        }
+        let growth = self.history.growth_since(range.revision, &range.span);
+        self.keyspace
+            .range(&range.span)
+            .len()
+            .saturating_sub_signed(growth) as u64
     }
 
     /// Executes a range request.
@@ -166,7 +177,7 @@ impl KvState {
                 return None;
             }
         }
-        Some(range.finish(pairs, count + scan.count() as u64))
+        Some(range.finish(pairs, self.count(range, count, &scan)))
     }
 
     /// The first keys of a range request in key order, up to its limit or until they have `bytes_max` bytes. Filters and the
@@ -188,12 +199,12 @@ impl KvState {
                 record: pair.record(),
             };
             if range.keys_only {
-                pair.record.value = Value::empty();
+                pair.record.value = Blob::default();
             }
             bytes += pair.memory();
             found.pairs.push(pair);
         }
-        found.count = (found.pairs.len() + scan.count()) as u64;
+        found.count = self.count(range, found.pairs.len(), &scan);
         found.more = found.count > found.pairs.len() as u64 && !range.count_only;
         Ok(found)
     }
@@ -236,12 +247,14 @@ impl<'a> Iterator for Scan<'a> {
             key,
             version: KeyVersion::Current(item, leases),
         };
-        while let Some(&(key, record)) = self.replaced.peek() {
+        while let Some(undo) = &mut self.undo
+            && let Some(key) = undo.peek()
+        {
             if let Some(unchanged) = self.current.next_if(|(other, _)| *other < key) {
                 return Some(current(unchanged));
             }
+            let Some(record) = undo.take() else { continue };
             self.current.next_if(|(other, _)| *other == key);
-            self.replaced.next();
             // A key without a record was created after the revision that is being read, so it is skipped.
             if let Some(record) = record {
                 let version = KeyVersion::Replaced(record);
@@ -249,13 +262,6 @@ impl<'a> Iterator for Scan<'a> {
             }
         }
         self.current.next().map(current)
-    }
-
-    /// Counts the remaining keys, in time linear in the number of those that changed after the revision.
-    fn count(self) -> usize {
-        self.replaced.fold(self.current.len(), |count, (key, record)| {
-            count + usize::from(record.is_some()) - usize::from(self.keyspace.get(key).is_some())
-        })
     }
 }
 
@@ -268,7 +274,7 @@ impl<'a> PairRef<'a> {
 
     /// The stored bytes.
     #[must_use]
-    pub const fn value(self) -> &'a Value {
+    pub const fn value(self) -> &'a Blob {
         match self.version {
             KeyVersion::Current(item, _) => &item.value,
             KeyVersion::Replaced(record) => &record.value,
@@ -338,9 +344,14 @@ impl Range {
         if self.keys_only {
             pairs
                 .iter_mut()
-                .for_each(|pair| pair.record.value = Value::empty());
+                .for_each(|pair| pair.record.value = Blob::default());
         }
         Found { pairs, more, count }
+    }
+
+    /// Whether the request sorts by value, and so reads the value of every key in its span.
+    pub(crate) fn sorts_by_value(&self) -> bool {
+        self.order.is_some_and(|order| order.by == Field::Value)
     }
 
     /// Maximum number of keys in the result.
@@ -385,7 +396,7 @@ impl Found {
         let mut hash = 0;
         for Pair { key, record } in &self.pairs {
             hash = crc32c::crc32c_append(hash, key);
-            hash = crc32c::crc32c_append(hash, record.value.as_ref());
+            hash = crc32c::crc32c_append(hash, &record.value.read());
             for number in [record.created, record.modified, record.version, record.lease] {
                 hash = crc32c::crc32c_append(hash, &number.to_le_bytes());
             }

@@ -176,7 +176,7 @@ impl Sessions {
         if let Outcome::Differs {
             value: Some(value), ..
         } = outcome
-            && value.as_ref().len() > VALUE_BYTES_KEPT_MAX
+            && value.len() > VALUE_BYTES_KEPT_MAX
         {
             return;
         }

@@ -11,12 +11,9 @@ use std::collections::BTreeMap;
 use std::io;
 
 use replication::{NodeId, RestoreError};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use events::StoredEvents;
-use mvcc::StoredMvcc;
-use stream::decode;
+use stream::{Decoder, error};
 
 use crate::KvState;
 use crate::history::History;
@@ -63,7 +60,8 @@ pub(crate) struct FrozenState {
     store: BaseSection,
     history: History,
     journals: Journals,
-    /// The small sections, already encoded. `before` precedes the history, and `after` follows the journals.
+    owned: OwnedSessions,
+    /// The sections without values, already encoded. `before` precedes the history, and `after` follows the owned sessions.
     before: Vec<u8>,
     after: Vec<u8>,
 }
@@ -80,9 +78,6 @@ impl FrozenState {
         }
         if !state.leases.is_untouched() {
             append_section(&mut before, LEASES, &state.leases);
-        }
-        if !owned.is_empty() {
-            append_section(&mut after, OWNED_SESSIONS, &owned);
         }
         if !state.leases.owners().is_empty() {
             append_section(&mut after, OWNED_LEASES, state.leases.owners());
@@ -112,6 +107,7 @@ impl FrozenState {
             },
             history: state.history.clone(),
             journals: state.journals.clone(),
+            owned,
             before,
             after,
         }
@@ -124,7 +120,7 @@ impl FrozenState {
         to.write_all(&self.before)?;
         if self.history.deletions().is_some() {
             to.write_all(&[EVENTS])?;
-            encode(&StoredEvents::of(&self.history, &self.store.items), to)?;
+            encode(&events::stored(&self.history, &self.store.items), to)?;
         } else if !self.history.is_empty() {
             to.write_all(&[HISTORY])?;
             encode(&self.history, to)?;
@@ -133,9 +129,12 @@ impl FrozenState {
             to.write_all(&[JOURNALS])?;
             encode(&self.journals, to)?;
         }
+        if !self.owned.is_empty() {
+            to.write_all(&[OWNED_SESSIONS])?;
+            encode(&self.owned, to)?;
+        }
         to.write_all(&self.after)?;
-        let items = self.store.items.iter().map(|(_, item)| item);
-        if let Some(mvcc) = StoredMvcc::of(items, &self.history) {
+        if let Some(mvcc) = mvcc::stored(&self.history, &self.store.items) {
             to.write_all(&[MVCC])?;
             encode(&mvcc, to)?;
         }
@@ -145,13 +144,14 @@ impl FrozenState {
 
 /// The inverse of [`FrozenState::write`].
 pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
-    let version = next_byte(from)?.ok_or_else(|| error("the snapshot is empty"))?;
+    let from = &mut Decoder::new(from);
+    let version = from.next_byte()?.ok_or_else(|| error("the snapshot is empty"))?;
     if version != SNAPSHOT_VERSION {
         return Err(error(format!(
             "the snapshot has format version {version}, expected {SNAPSHOT_VERSION}"
         )));
     }
-    let store: BaseSection = decode(from)?;
+    let store: BaseSection = from.decode()?;
     let mut state = KvState {
         revision: store.revision,
         keyspace: store.items,
@@ -165,28 +165,24 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
         ..KvState::default()
     };
     let (mut owned, mut lease_owners) = (OwnedSessions::default(), BTreeMap::new());
-    while let Some(tag) = next_byte(from)? {
+    while let Some(tag) = from.next_byte()? {
         match tag {
-            DROPPED_LAST => read_into(from, &mut state.merges.dropped_last)?,
-            LOGS => read_into(from, &mut state.logs)?,
-            LEASES => read_into(from, &mut state.leases)?,
-            HISTORY => read_into(from, &mut state.history)?,
-            JOURNALS => read_into(from, &mut state.journals)?,
-            OWNED_SESSIONS => read_into(from, &mut owned)?,
-            OWNED_LEASES => read_into(from, &mut lease_owners)?,
-            EXTENT => state.extent = Some(decode(from)?),
-            JOURNAL_GAPS => state.journals.set_gaps(decode(from)?),
-            EVENTS => {
-                let history = decode::<StoredEvents>(from)?.into_history(&state.keyspace);
-                state.history =
-                    history.ok_or_else(|| error("an event refers to a key that the snapshot lacks"))?;
-            }
-            DELETIONS => state.history.set_deletions(decode(from)?),
-            LEADER_TIMED_LEASES => state.leases.set_leader_timed(decode(from)?),
-            AUTH => state.auth = decode::<crate::auth::Auth>(from)?.indexed().into(),
-            ALARMS => read_into(from, &mut state.alarms)?,
+            DROPPED_LAST => state.merges.dropped_last = from.decode()?,
+            LOGS => state.logs = from.decode()?,
+            LEASES => state.leases = from.decode()?,
+            HISTORY => state.history = from.decode()?,
+            JOURNALS => state.journals = from.decode()?,
+            OWNED_SESSIONS => owned = from.decode()?,
+            OWNED_LEASES => lease_owners = from.decode()?,
+            EXTENT => state.extent = Some(from.decode()?),
+            JOURNAL_GAPS => state.journals.set_gaps(from.decode()?),
+            EVENTS => state.history = events::read(from, &state.keyspace)?,
+            DELETIONS => state.history.set_deletions(from.decode()?),
+            LEADER_TIMED_LEASES => state.leases.set_leader_timed(from.decode()?),
+            AUTH => state.auth = from.decode::<crate::auth::Auth>()?.indexed().into(),
+            ALARMS => state.alarms = from.decode()?,
             // This section is written last, so the items and events that it annotates are already loaded.
-            MVCC => decode::<StoredMvcc>(from)?.add_to(&mut state),
+            MVCC => mvcc::read(from, &mut state)?,
             other => {
                 return Err(error(format!(
                     "the snapshot has the unknown section {other}: a newer version of Quorate wrote it"
@@ -201,21 +197,6 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
     Ok(state)
 }
 
-/// Reads one byte; `None` at the end of the stream.
-fn next_byte(from: &mut dyn io::Read) -> Result<Option<u8>, RestoreError> {
-    let mut byte = [0];
-    match from.read_exact(&mut byte) {
-        Ok(()) => Ok(Some(byte[0])),
-        Err(end) if end.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-        Err(source) => Err(error(source.to_string())),
-    }
-}
-
-fn read_into<T: DeserializeOwned>(from: &mut dyn io::Read, target: &mut T) -> Result<(), RestoreError> {
-    *target = decode(from)?;
-    Ok(())
-}
-
 /// Encodes a section behind its tag.
 fn append_section<T: Serialize>(bytes: &mut Vec<u8>, tag: u8, section: &T) {
     bytes.push(tag);
@@ -225,10 +206,4 @@ fn append_section<T: Serialize>(bytes: &mut Vec<u8>, tag: u8, section: &T) {
 /// Serializing these types cannot fail, so any error comes from `to`.
 fn encode<T: Serialize>(section: &T, to: &mut dyn io::Write) -> io::Result<()> {
     postcard::to_io(section, to).map(drop).map_err(io::Error::other)
-}
-
-fn error(reason: impl Into<String>) -> RestoreError {
-    RestoreError {
-        reason: reason.into(),
-    }
 }

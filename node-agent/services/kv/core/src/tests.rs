@@ -69,7 +69,7 @@ fn merge(state: &mut KvState, remembered: Vec<OfflineWrite>) -> (u64, Vec<u64>) 
 
 fn value(state: &KvState, key: &str) -> Option<String> {
     let item = state.get(key)?;
-    Some(String::from_utf8(item.value.as_ref().to_vec()).unwrap())
+    Some(String::from_utf8(item.value.read().to_vec()).unwrap())
 }
 
 fn done(revision: u64) -> Outcome {

@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use replication::LogTime;
+use replication::{Blob, LogTime};
 use serde::{Deserialize, Serialize};
 
 use crate::read_limits::ReadBudget;
@@ -219,7 +219,7 @@ impl KvState {
             false => None,
         };
         let current = || self.get(&put.key).map(|item| item.value.clone());
-        let value = put.value.or_else(current).unwrap_or_default();
+        let value = put.value.map(Blob::new).or_else(current).unwrap_or_default();
         self.put(
             put.key,
             value,
@@ -253,7 +253,12 @@ impl Compare {
             Target::Version(version) => record.version.cmp(version),
             Target::Created(revision) => record.created.cmp(revision),
             Target::Modified(revision) => record.modified.cmp(revision),
-            Target::Value(value) => record.value.cmp(value),
+            Target::Value(value) => match self.relation {
+                // Different lengths or checksums settle these without a read from the disk.
+                Relation::Equal => return record.value.is(value.as_ref()),
+                Relation::NotEqual => return !record.value.is(value.as_ref()),
+                Relation::Greater | Relation::Less => (*record.value.read()).cmp(value.as_ref()),
+            },
             Target::Lease(lease) => record.lease.cmp(lease),
         };
         match self.relation {
@@ -287,6 +292,24 @@ impl TxnDone {
     #[must_use]
     pub fn memory(&self) -> usize {
         self.sum(Pair::memory)
+    }
+
+    /// The values of all returned pairs.
+    pub fn values_mut(&mut self) -> Vec<&mut Blob> {
+        let mut values = Vec::new();
+        for step in &mut self.steps {
+            let pairs = match step {
+                StepDone::Range(found) => &mut found.pairs[..],
+                StepDone::Put { previous } => previous.as_mut_slice(),
+                StepDone::Delete { previous, .. } => previous,
+                StepDone::Txn(done) => {
+                    values.extend(done.values_mut());
+                    continue;
+                }
+            };
+            values.extend(pairs.iter_mut().map(|pair| &mut pair.record.value));
+        }
+        values
     }
 
     fn sum(&self, size: fn(&Pair) -> usize) -> usize {

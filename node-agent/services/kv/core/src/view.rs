@@ -1,5 +1,6 @@
 //! An immutable view of the keys, for reads that take too long to hold the state's lock.
 
+use crate::etcd::{Txn, TxnDone};
 use crate::{Declined, End, Found, KvState, Range, Span};
 
 /// A range over more keys than this takes milliseconds.
@@ -22,14 +23,15 @@ impl KvState {
         })
     }
 
-    /// Whether a range visits so many keys that it should be read from a [`View`].
+    /// Whether a range visits so many keys, or so many values, that it should be read from a [`View`].
     #[must_use]
     pub fn is_long_read(&self, range: &Range) -> bool {
         let is_filtered = range.order.is_some() || (range.modified, range.created) != ((0, 0), (0, 0));
         range.span.end != End::Here
             && !range.count_only
             && (is_filtered || range.pairs_max() > KEYS_READ_IN_PLACE_MAX)
-            && self.keyspace.range(&range.span).len() > KEYS_READ_IN_PLACE_MAX
+            && (self.keyspace.range(&range.span).len() > KEYS_READ_IN_PLACE_MAX
+                || self.sorts_from_disk(range))
     }
 }
 
@@ -46,6 +48,12 @@ impl View {
     /// If the revision is compacted or in the future.
     pub fn find(&self, range: &Range) -> Result<Found, Declined> {
         self.0.find(range)
+    }
+
+    /// See [`KvState::response_bytes`] and [`KvState::answer_txn`]; `None` if the transaction reads too much.
+    #[must_use]
+    pub fn answer_txn(&self, txn: &Txn) -> Option<Result<TxnDone, Declined>> {
+        self.0.response_bytes(txn).map(|_| self.0.answer_txn(txn))
     }
 
     /// All current keys.

@@ -2,9 +2,9 @@
 //!
 //! Each assigns a revision and updates the keyspace, the key's expiry and the history together.
 
-use replication::{NodeId, StateChange};
+use replication::{Blob, NodeId, StateChange};
 
-use crate::{Event, Item, Key, KvState, Lifetime, Lineage, Trace, Value};
+use crate::{Event, Item, Key, KvState, Lifetime, Lineage, Trace};
 
 /// Where and when a write was accepted. See the fields of the same names in [`Item`].
 #[derive(Clone, Copy)]
@@ -48,7 +48,7 @@ impl KvState {
     pub(crate) fn put(
         &mut self,
         key: Key,
-        value: Value,
+        value: Blob,
         lifetime: Option<Lifetime>,
         origin: WriteOrigin,
     ) -> u64 {

@@ -12,7 +12,7 @@ use base64::prelude::{BASE64_STANDARD as BASE64, Engine as _};
 use cli::copy_back::{Action, CopyArgs, Tally};
 use futures::{StreamExt, TryStreamExt, stream};
 use kv_client::{CallOptions, Client};
-use kv_core::{KvState, Span};
+use kv_core::{Blob, KvState, Span};
 use serde_json::{Value, json};
 
 /// When an archived key was to expire.
@@ -29,7 +29,7 @@ enum Expiry {
 /// A key, then and now.
 #[derive(Default)]
 struct Versions<'a> {
-    archived: Option<(&'a [u8], Expiry)>,
+    archived: Option<(&'a Blob, Expiry)>,
     /// The revision of its last change; 0 if it does not exist.
     revision: u64,
     is_leased: bool,
@@ -70,7 +70,7 @@ pub(super) async fn run(
 }
 
 /// Each selected key of the archived moment with its value and its expiry, in key order.
-fn archived_keys(part: &Part) -> anyhow::Result<impl Iterator<Item = (&[u8], &[u8], Expiry)>> {
+fn archived_keys(part: &Part) -> anyhow::Result<impl Iterator<Item = (&[u8], &Blob, Expiry)>> {
     let (replay, names) = (part.replay(), part.names());
     let state: &KvState = replay
         .state()
@@ -83,7 +83,7 @@ fn archived_keys(part: &Part) -> anyhow::Result<impl Iterator<Item = (&[u8], &[u
             Some(log_ms) => Expiry::At(log_ms.saturating_add_signed(replay.wall_offset_ms())),
             None => Expiry::Never,
         };
-        (&**pair.key(), pair.value().as_ref(), expiry)
+        (&**pair.key(), pair.value(), expiry)
     }))
 }
 
@@ -136,7 +136,7 @@ async fn action(
         Some(_) if versions.revision == 0 => Action::Create,
         Some((value, _)) => {
             let now = call(client, "range", &json!({"key": BASE64.encode(key)})).await?;
-            if now["kvs"][0].is_object() && bytes(&now["kvs"][0]["value"])? == value {
+            if now["kvs"][0].is_object() && value.is(&bytes(&now["kvs"][0]["value"])?) {
                 return Ok(None);
             }
             args.action(true)
@@ -149,8 +149,7 @@ async fn write(client: &Client, key: &[u8], versions: &Versions<'_>) -> anyhow::
     let is_done = if let Some((value, Expiry::At(unix_ms))) = versions.archived {
         // Only the native API has a key's own TTL, so such a key is text.
         let (key, seconds) = (str::from_utf8(key)?, seconds_until(unix_ms).max(1));
-        let set =
-            json!({"set": key, "value": BASE64.encode(value), "encoding": "base64", "ttlSeconds": seconds});
+        let set = json!({"set": key, "value": BASE64.encode(value.read()), "encoding": "base64", "ttlSeconds": seconds});
         let transaction = json!({"compare": [{"key": key, "revision": versions.revision}], "then": [set]});
         let options = CallOptions::DEFAULT.within(TIMEOUT);
         let response = client.transact(&transaction.to_string(), options).await?;
@@ -159,7 +158,7 @@ async fn write(client: &Client, key: &[u8], versions: &Versions<'_>) -> anyhow::
     } else {
         let key = BASE64.encode(key);
         let step = match versions.archived {
-            Some((value, _)) => json!({"request_put": {"key": key, "value": BASE64.encode(value)}}),
+            Some((value, _)) => json!({"request_put": {"key": key, "value": BASE64.encode(value.read())}}),
             None => json!({"request_delete_range": {"key": key}}),
         };
         let unchanged = json!({"key": key, "target": "MOD", "result": "EQUAL", "mod_revision": versions.revision.to_string()});

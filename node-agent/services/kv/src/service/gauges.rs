@@ -1,7 +1,7 @@
 //! The key-value service's own metrics, read from its state at each scrape.
 
 use kv_core::KvState;
-use kv_server::server::{LiveSettings, alarm_at};
+use kv_server::server::LiveSettings;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntGauge};
@@ -11,7 +11,7 @@ use tokio::sync::watch;
 type Read = fn(&KvState) -> u64;
 
 /// Name, help text, and how the value is read from the state.
-const VALUES: [(&str, &str, Read); 5] = [
+const VALUES: [(&str, &str, Read); 6] = [
     ("quorate_kv_keys", "Keys of the store.", |state| {
         state.keys() as u64
     }),
@@ -19,6 +19,11 @@ const VALUES: [(&str, &str, Read); 5] = [
         "quorate_kv_storage_bytes",
         "Bytes of keys, values and journals, which count against the quota.",
         KvState::used,
+    ),
+    (
+        "quorate_kv_key_memory_bytes",
+        "The part of the storage bytes that stays in memory: everything but the large values.",
+        KvState::memory,
     ),
     (
         "quorate_kv_revision",
@@ -51,6 +56,7 @@ pub(super) struct Gauges {
     /// Always 0, and used for its description only. [`dropped`] makes the counter that is shown.
     dropped: IntCounter,
     quota: IntGauge,
+    memory_limit: IntGauge,
     alarm: IntGauge,
 }
 
@@ -69,16 +75,20 @@ impl Gauges {
             values,
             dropped: dropped(0)?,
             quota: IntGauge::new("quorate_kv_storage_bytes_max", "The storage quota.")?,
+            memory_limit: IntGauge::new(
+                "quorate_kv_key_memory_bytes_max",
+                "The memory that this member has for keys and small values.",
+            )?,
             alarm: IntGauge::new(
                 "quorate_kv_storage_alarm",
-                "1 when nine tenths of the storage quota are used.",
+                "1 when nine tenths of the storage quota, or of the memory for keys, are used.",
             )?,
         })
     }
 
     fn all(&self) -> impl Iterator<Item = &IntGauge> {
         let values = self.values.iter().map(|(gauge, _)| gauge);
-        values.chain([&self.quota, &self.alarm])
+        values.chain([&self.quota, &self.memory_limit, &self.alarm])
     }
 }
 
@@ -89,16 +99,20 @@ impl Collector for Gauges {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let quota_bytes = self.settings.borrow().quota_bytes;
-        self.replica.local(|state| {
+        let quota = self.settings.borrow().quota;
+        // While a snapshot is loaded, the gauges keep their values.
+        let dropped_writes = self.replica.glance(|state| {
             for (gauge, read) in &self.values {
                 gauge.set(i64::try_from(read(state)).unwrap_or(i64::MAX));
             }
-            self.alarm.set((state.used() >= alarm_at(quota_bytes)).into());
+            self.alarm.set(quota.alarm(state).is_some().into());
+            state.dropped()
         });
-        self.quota.set(i64::try_from(quota_bytes).unwrap_or(i64::MAX));
+        self.quota.set(i64::try_from(quota.bytes).unwrap_or(i64::MAX));
+        self.memory_limit
+            .set(i64::try_from(quota.memory).unwrap_or(i64::MAX));
         let gauges = self.all().flat_map(Collector::collect);
-        let dropped = dropped(self.replica.local(KvState::dropped));
+        let dropped = dropped_writes.and_then(|count| dropped(count).ok());
         let dropped = dropped.iter().flat_map(Collector::collect);
         gauges.chain(dropped).collect()
     }

@@ -1,13 +1,19 @@
-//! The memory limit of this process's control group, at which the kernel would kill it.
+//! The memory at which the kernel would kill this process.
 
 use std::path::Path;
 
 use operator_api::Bytes;
 
-/// The smallest limit of this process's control group and of those above it; `None` without any.
-pub(super) fn limit() -> Option<Bytes> {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
-    limit_of(&groups, Path::new("/sys/fs/cgroup"))
+/// The smallest limit of this process's control group and of those above it, or else the machine's memory.
+pub(super) fn limit() -> Bytes {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let machine = rustix::system::sysinfo();
+    #[allow(
+        clippy::useless_conversion,
+        reason = "the field has 32 bits on some architectures"
+    )]
+    let machine = Bytes(u64::from(machine.totalram) * u64::from(machine.mem_unit));
+    limit_of(&groups, Path::new("/sys/fs/cgroup")).map_or(machine, |limit| limit.min(machine))
 }
 
 /// `groups` has a line `ID:CONTROLLERS:PATH` for each hierarchy (cgroups(7)). A container may see only its own group, at the root.

@@ -19,6 +19,7 @@ use crate::member::options::NodeOptions;
 use crate::member::remains::Cause;
 use crate::platform::Platform;
 use crate::raft::state_machine::{Applied, Machine};
+use crate::storage::blob::spill::Spill;
 use crate::storage::codec;
 use crate::storage::data_dir::{DataDir, RecoveryStep, StoredIdentity};
 use crate::storage::log_store::READ_BYTES_MAX;
@@ -105,7 +106,7 @@ fn stage<S: State>(
         applied.clone().prepare(&snapshot).map_err(io::Error::other)?();
     }
     let (log, _) = Wal::open(&data.log(), wal::Options::default()).map_err(io::Error::other)?;
-    apply_whole_log(&log, &*applied)?;
+    apply_whole_log(&log, &*applied, &mut Spill::beside(&data.log()))?;
     let term = log.vote().map_or(0, |vote| vote.term);
     drop(log);
     let replacement = Replacement::begin(data)?;
@@ -163,7 +164,7 @@ pub(crate) fn write_successor(
 
 /// Applies every entry after the snapshot. This includes entries that are not known here to
 /// be committed: the leader may have committed and acknowledged them without notifying this follower.
-fn apply_whole_log(log: &Wal, machine: &dyn Machine) -> io::Result<()> {
+fn apply_whole_log(log: &Wal, machine: &dyn Machine, spill: &mut Spill) -> io::Result<()> {
     let mut next = machine.position().0.map_or(0, |id| id.index + 1);
     let end = log.last().map_or(0, |last| last.index + 1);
     while next < end {
@@ -171,7 +172,7 @@ fn apply_whole_log(log: &Wal, machine: &dyn Machine) -> io::Result<()> {
         if entries.first().map(|entry| entry.position.index) != Some(next) {
             return Err(io::Error::other(format!("the log lacks entry {next}")));
         }
-        apply(&entries, machine)?;
+        spill.take(|| apply(&entries, machine))?;
         next += entries.len() as u64;
     }
     Ok(())

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use base::blocking;
 use futures::TryStreamExt as _;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 use wal::{Position, Wal};
 
@@ -14,6 +15,7 @@ use crate::membership::recovery::disk::{apply, write_successor};
 use crate::membership::repair::assembly::{Assembly, BOOTSTRAP, Base, newest_committed};
 use crate::membership::repair::plan::Survey;
 use crate::membership::repair::source::Source;
+use crate::storage::blob::spill::Spill;
 use crate::storage::data_dir::{DataDir, StoredIdentity};
 use crate::storage::snapshot::{SnapshotData, SnapshotFile, StateView};
 use crate::transport::dial::SNAPSHOT_STALL;
@@ -84,9 +86,11 @@ impl Rebuild<'_> {
                 .await?
                 .map_err(io::Error::other)?;
         }
-        let applied = state.clone();
-        self.for_each_part(log, move |entries| apply(&entries, &*applied))
-            .await?;
+        let (applied, spill) = (state.clone(), Mutex::new(Spill::beside(&self.new.log())));
+        self.for_each_part(log, move |entries| {
+            spill.lock().take(|| apply(&entries, &*applied))
+        })
+        .await?;
         let (new, old) = (self.new.clone(), (self.identity.group_id, self.survey.term()));
         let (own, now_ms) = (self.member.own_node(), self.member.platform.unix_ms());
         blocking(move || write_successor(&new, &*state, old, own, now_ms)).await?

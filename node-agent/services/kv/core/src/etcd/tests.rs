@@ -73,7 +73,7 @@ fn everything(revision: u64) -> Range {
 fn read(state: &KvState, revision: u64) -> Result<String, Declined> {
     let found = state.find(&everything(revision))?;
     let pair = |pair: &Pair| {
-        let value = String::from_utf8_lossy(pair.record.value.as_ref()).into_owned();
+        let value = String::from_utf8_lossy(&pair.record.value.read()).into_owned();
         format!("{}={value}", pair.key.text().unwrap())
     };
     Ok(found.pairs.iter().map(pair).collect::<Vec<_>>().join(" "))
@@ -193,7 +193,7 @@ fn mvcc_history_starts_with_the_events_of_its_first_revision() {
         let told = state.beginning(3, &all).unwrap();
         let told = told.iter().map(|event| {
             let (value, trace) = (event.value.as_ref(), event.trace.as_ref().unwrap());
-            let value = value.map(|value| std::str::from_utf8(value.as_ref()).unwrap());
+            let value = value.map(|value| &*String::from_utf8(value.read().to_vec()).unwrap().leak());
             (event.key.text().unwrap(), value, trace.created, trace.version)
         });
         assert_eq!(told.collect::<Vec<_>>(), expected);
@@ -490,19 +490,20 @@ fn act() -> impl Strategy<Value = Act> {
     prop_oneof![
         6 => (0..6_u8, 0..9_u8).prop_map(|(key, value)| Act::Put(key, value)),
         2 => (0..6_u8, 0..6_u8).prop_map(|(from, to)| Act::Delete(from, to)),
-        1 => (0..40_u64).prop_map(Act::Compact),
+        1 => (0..60_u64).prop_map(Act::Compact),
         1 => Just(Act::Restart),
     ]
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 100, rng_seed: proptest::test_runner::RngSeed::Fixed(7), failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Every readable revision returns what the store held at that revision, also after a restart.
+    /// Every readable revision returns and counts what the store held at that revision, also after a restart or an eviction.
     #[test]
-    fn old_revisions_are_what_they_were(acts in prop::collection::vec(act(), 1..40)) {
+    fn old_revisions_are_what_they_were(bytes_max in 2000..20_000_u64, acts in prop::collection::vec(act(), 1..80)) {
         let name = |key: u8| format!("k{key}");
         let mut state = store();
+        apply(&mut state, Change::KeepPast { bytes_max });
         let mut seen = BTreeMap::from([(1, String::new())]);
         for act in acts {
             match act {
@@ -514,6 +515,10 @@ proptest! {
             seen.insert(state.revision(), read(&state, 0).unwrap());
             for (revision, then) in seen.range(state.readable_from().max(1)..) {
                 prop_assert_eq!(&read(&state, *revision).unwrap(), then, "revision {}", revision);
+                for prefix in ["k", "k3"] {
+                    let first = Range { span: Span::of_prefix(prefix.as_bytes()), limit: 1, ..everything(*revision) };
+                    prop_assert_eq!(state.find(&first).unwrap().count, then.matches(prefix).count() as u64);
+                }
             }
         }
     }

@@ -14,8 +14,10 @@ const CHUNK_EVENTS_MAX: usize = if cfg!(test) { 4 } else { 512 };
 /// A queue of events in revision order.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct EventLog {
-    /// No chunk is empty.
+    /// No chunk is empty, and those between the first and the last are full.
     chunks: VecDeque<Arc<Chunk>>,
+    /// The number of the oldest event. Events are numbered without gaps, and differently on each member.
+    first: u64,
     len: usize,
     bytes: u64,
 }
@@ -34,6 +36,41 @@ impl EventLog {
     /// The sum of [`Event::cost`].
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The number of the oldest event.
+    pub(crate) const fn first(&self) -> u64 {
+        self.first
+    }
+
+    /// The number of the next event.
+    pub(crate) const fn end(&self) -> u64 {
+        self.first + self.len as u64
+    }
+
+    /// The event with this number.
+    pub(crate) fn get(&self, number: u64) -> Option<&Event> {
+        // As if the first chunk were full.
+        let place = usize::try_from(number.checked_sub(self.first)?).ok()? + self.gap();
+        match place / CHUNK_EVENTS_MAX {
+            0 => self.chunks.front()?.events.get(place - self.gap()),
+            chunk => self.chunks.get(chunk)?.events.get(place % CHUNK_EVENTS_MAX),
+        }
+    }
+
+    /// The number of the first event from `revision` on.
+    pub(crate) fn number_of(&self, revision: u64) -> u64 {
+        let place = self.chunks.partition_point(|chunk| chunk.ends_before(revision));
+        let Some(chunk) = self.chunks.get(place) else {
+            return self.end();
+        };
+        let before = (place * CHUNK_EVENTS_MAX).saturating_sub(self.gap());
+        self.first + (before + chunk.events.partition_point(|event| event.revision < revision)) as u64
+    }
+
+    /// How many events the first chunk lacks.
+    fn gap(&self) -> usize {
+        CHUNK_EVENTS_MAX - self.chunks.front().map_or(0, |first| first.events.len())
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Event> {
@@ -69,25 +106,27 @@ impl EventLog {
         if first.events.is_empty() {
             self.chunks.pop_front();
         }
-        (self.len, self.bytes) = (self.len - 1, self.bytes - cost);
+        (self.first, self.len, self.bytes) = (self.first + 1, self.len - 1, self.bytes - cost);
         Some(event)
     }
 
-    /// Removes the events before `revision`. Whole chunks are returned instead of freed.
-    pub(crate) fn remove_before(&mut self, revision: u64) -> Vec<Arc<Chunk>> {
+    /// Removes the chunks that end before `revision`.
+    pub(crate) fn remove_chunks_before(&mut self, revision: u64) -> Vec<Arc<Chunk>> {
         let whole = self.chunks.partition_point(|chunk| chunk.ends_before(revision));
         let removed: Vec<_> = self.chunks.drain(..whole).collect();
         for chunk in &removed {
             (self.len, self.bytes) = (self.len - chunk.events.len(), self.bytes - chunk.bytes);
-        }
-        while self.iter().next().is_some_and(|event| event.revision < revision) {
-            self.pop_oldest();
+            self.first += chunk.events.len() as u64;
         }
         removed
     }
 }
 
 impl Chunk {
+    pub(crate) fn events(&self) -> impl Iterator<Item = &Event> {
+        self.events.iter()
+    }
+
     fn ends_before(&self, revision: u64) -> bool {
         self.events.back().is_none_or(|last| last.revision < revision)
     }

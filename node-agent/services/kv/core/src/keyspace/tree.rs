@@ -2,11 +2,13 @@
 //!
 //! A clone takes constant time, and shares all nodes until either copy changes them. Counting a range takes logarithmic time.
 
+use std::fmt;
 use std::sync::Arc;
 
+use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::Key;
+use crate::{End, Key, Span};
 
 /// A node is split when it reaches this many entries or children.
 const WIDTH_MAX: usize = if cfg!(test) { 8 } else { 32 };
@@ -63,11 +65,23 @@ impl<V: Clone + Serialize> Serialize for Tree<V> {
 
 impl<'de, V: Clone + Deserialize<'de>> Deserialize<'de> for Tree<V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut tree = Self::default();
-        for (key, value) in Vec::<(Key, V)>::deserialize(deserializer)? {
-            tree.upsert(key, |_| value);
+        deserializer.deserialize_seq(Self::default())
+    }
+}
+
+/// A tree takes the entries as they are decoded, so that no list of all of them is in memory beside it.
+impl<'de, V: Clone + Deserialize<'de>> Visitor<'de> for Tree<V> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of keys with their values")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut entries: A) -> Result<Self, A::Error> {
+        while let Some((key, value)) = entries.next_element()? {
+            self.upsert(key, |_| value);
         }
-        Ok(tree)
+        Ok(self)
     }
 }
 
@@ -98,8 +112,17 @@ impl<V: Clone> Tree<V> {
         }
     }
 
+    pub(crate) fn range(&self, span: &Span) -> Iter<'_, V> {
+        let entries = self.starting_at(&span.key);
+        match &span.end {
+            End::Here => entries.only(&span.key),
+            End::Before(end) => entries.before(end),
+            End::Nowhere => entries,
+        }
+    }
+
     /// Stores the value that `build` derives from the previous one. Returns the tree's copy of the key, and the previous value.
-    pub(crate) fn upsert(&mut self, key: Key, build: impl FnOnce(Option<&V>) -> V) -> (Key, Option<V>) {
+    pub(crate) fn upsert(&mut self, key: Key, build: impl FnOnce(Option<&mut V>) -> V) -> (Key, Option<V>) {
         let stored = self.0.upsert(key, build);
         if let Some(right) = self.0.split() {
             let (len, left) = (self.0.len + right.len, std::mem::take(self).0);
@@ -157,7 +180,7 @@ impl<V: Clone> Child<V> {
         }
     }
 
-    fn upsert(&mut self, key: Key, build: impl FnOnce(Option<&V>) -> V) -> (Key, Option<V>) {
+    fn upsert(&mut self, key: Key, build: impl FnOnce(Option<&mut V>) -> V) -> (Key, Option<V>) {
         let stored = match Arc::make_mut(&mut self.node) {
             Node::Leaf(entries) => match find(entries, &key) {
                 Ok(place) => {

@@ -1,23 +1,17 @@
 //! The snapshot section with the MVCC metadata. Stored on disk, so its encoding must stay compatible.
 //!
+//! It has the [`MvccWindow`](crate::history::MvccWindow), a list of every item's [`Lineage`](crate::Lineage) in key order, and a
+//! list with a [`StoredTrace`] for each of the newest events. Older events have none.
+//!
 //! The replaced version is stored only for a key's first event. For later events it is rebuilt from the preceding one.
 
-use std::collections::BTreeMap;
-
+use replication::RestoreError;
 use serde::{Deserialize, Serialize};
 
-use crate::etcd::Record;
-use crate::history::{History, MvccWindow};
-use crate::{Event, Item, Key, KvState, Lineage, Trace};
-
-#[derive(Serialize, Deserialize)]
-pub(super) struct StoredMvcc {
-    mvcc: MvccWindow,
-    /// The creation revision and version of every item, in key order.
-    lineages: Vec<Lineage>,
-    /// The MVCC metadata of the newest events, in event order. Older events have none.
-    traces: Vec<StoredTrace>,
-}
+use super::stream::{Decoder, List};
+use crate::history::History;
+use crate::keyspace::Keyspace;
+use crate::{Event, KvState, Record, Trace};
 
 #[derive(Serialize, Deserialize)]
 struct StoredTrace {
@@ -27,59 +21,44 @@ struct StoredTrace {
     before: Option<Record>,
 }
 
-impl StoredMvcc {
-    /// Builds the section; `None` if MVCC history is disabled.
-    pub(super) fn of<'a>(items: impl Iterator<Item = &'a Item>, history: &History) -> Option<Self> {
-        let mvcc = history.mvcc()?.clone();
-        let mut seen = BTreeMap::new();
-        let traced = history.events().iter().filter_map(|event| {
-            let trace = event.trace.as_ref()?;
-            let is_first = seen.insert(&event.key, ()).is_none();
-            Some(StoredTrace {
-                created: trace.created,
-                version: trace.version,
-                lease: trace.lease,
-                before: trace.before.clone().filter(|_| is_first),
-            })
-        });
-        let traces = traced.collect();
-        Some(Self {
-            mvcc,
-            lineages: items.map(|item| item.lineage).collect(),
-            traces,
+/// `None` if MVCC history is disabled.
+pub(super) fn stored<'a>(history: &'a History, keyspace: &'a Keyspace) -> Option<impl Serialize> {
+    let traces = move || {
+        history.traces().map(|(trace, is_first)| StoredTrace {
+            created: trace.created,
+            version: trace.version,
+            lease: trace.lease,
+            before: trace.before.clone().filter(|_| is_first),
         })
-    }
+    };
+    let lineages = move || keyspace.iter().map(|(_, item)| item.lineage);
+    let traced = history.events().iter().filter(|event| event.trace.is_some());
+    Some((
+        history.mvcc()?,
+        List(keyspace.len(), lineages),
+        List(traced.count(), traces),
+    ))
+}
 
-    /// The inverse of [`StoredMvcc::of`]. The state must already have its items and events.
-    pub(super) fn add_to(self, state: &mut KvState) {
-        state.keyspace.set_lineages(self.lineages);
-        let events = state.history.events_mut();
-        let untraced = events.len().saturating_sub(self.traces.len());
-        let mut written: BTreeMap<Key, Option<Record>> = BTreeMap::new();
-        let mut plain = std::mem::take(events);
-        let mut plain = std::iter::from_fn(|| plain.pop_oldest());
-        plain.by_ref().take(untraced).for_each(|event| events.push(event));
-        for (mut event, stored) in plain.zip(self.traces) {
-            let before = match written.get(&event.key) {
-                Some(record) => record.clone(),
-                None => stored.before,
-            };
-            let trace = Trace {
-                created: stored.created,
-                version: stored.version,
-                lease: stored.lease,
-                before,
-            };
-            written.insert(event.key.clone(), record_after(&event, &trace));
-            event.trace = Some(trace.into());
-            events.push(event);
-        }
-        state.history.set_mvcc(self.mvcc);
-    }
+/// The inverse of [`stored`]. The state must already have its items and events.
+pub(super) fn read(from: &mut Decoder<'_>, state: &mut KvState) -> Result<(), RestoreError> {
+    let (mvcc, lineages) = from.decode()?;
+    state.keyspace.set_lineages(lineages);
+    state.history.set_mvcc(mvcc);
+    state.history.add_traces(from.decode()?, |previous| {
+        let stored: StoredTrace = from.decode()?;
+        Ok(Trace {
+            created: stored.created,
+            version: stored.version,
+            lease: stored.lease,
+            before: previous.map_or(stored.before, record_after),
+        })
+    })
 }
 
 /// The key's record after an event; `None` for a delete.
-fn record_after(event: &Event, trace: &Trace) -> Option<Record> {
+fn record_after(event: &Event) -> Option<Record> {
+    let trace = event.trace.as_ref()?;
     event.value.as_ref().map(|value| Record {
         value: value.clone(),
         created: trace.created,

@@ -167,10 +167,10 @@ impl<I: Iterator<Item = Result<Entry, WriteError>>> Iterator for Tree<I> {
     }
 }
 
-/// Whether an entry fits into a leaf. Large values share a multi-page leaf, so that at most a quarter of it is empty.
+/// Whether an entry fits into a leaf. Large values share a multi-page leaf, so that at most an eighth of it is empty.
 const fn has_room(leaf_bytes: usize, entry_bytes: usize) -> bool {
     let room = leaf_bytes.next_multiple_of(PAGE_BYTES);
-    leaf_bytes + entry_bytes <= room || leaf_bytes < room / 4 * 3
+    leaf_bytes + entry_bytes <= room || leaf_bytes < room / 8 * 7
 }
 
 /// A page with its overflow pages.

@@ -74,10 +74,11 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
         leases: impl IntoIterator<Item = Lease>,
         keys: I,
     ) -> Result<Self, WriteError> {
-        Self::try_with_users(revision, leases, keys, &Users::default(), None)
+        Self::try_with_users(revision, leases, (keys.clone(), keys), &Users::default(), None)
     }
 
     /// Like [`SnapshotFile::try_new`], with up to 65,535 users and as many roles, and a [`label`](crate::snapshot::Snapshot::label).
+    /// `sized` yields the same keys with any values of the same lengths, which saves a caller from reading them twice.
     ///
     /// # Errors
     ///
@@ -85,7 +86,7 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
     pub fn try_with_users(
         revision: u64,
         leases: impl IntoIterator<Item = Lease>,
-        keys: I,
+        (sized, keys): (impl Iterator<Item = KeyValue>, I),
         users: &Users,
         label: Option<Vec<u8>>,
     ) -> Result<Self, WriteError> {
@@ -107,8 +108,7 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
         for page in &mut leases {
             page?.encode(&mut lease_pages);
         }
-        let records = Records::new(revision, keys);
-        let mut sizes = Tree::new(leases.end(), records.clone());
+        let mut sizes = Tree::new(leases.end(), Records::new(revision, sized));
         for page in &mut sizes {
             page?;
         }
@@ -118,7 +118,7 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
         Ok(Self {
             sum: Some(Sha256::new().chain_update(&preamble)),
             preamble,
-            keys: Tree::new(leases.end(), records),
+            keys: Tree::new(leases.end(), Records::new(revision, keys)),
             root,
         })
     }
@@ -160,7 +160,6 @@ impl<I: Iterator<Item = KeyValue>> Iterator for SnapshotFile<I> {
 }
 
 /// The entries of the bucket `key`.
-#[derive(Clone)]
 struct Records<I> {
     keys: Fuse<I>,
     /// The store's latest revision.

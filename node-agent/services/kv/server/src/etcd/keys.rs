@@ -6,8 +6,8 @@ use etcd_api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
-use kv_core::etcd::{Put, Span, Step, StepDone, Txn, TxnDone};
-use kv_core::{Change, KvState, Lifetime, Outcome};
+use kv_core::etcd::{Pair, Put, Span, Step, StepDone, Txn, TxnDone};
+use kv_core::{Blob, Change, KvState, Lifetime, Outcome};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
@@ -31,13 +31,16 @@ impl Kv for EtcdService {
             .await?;
         let found = self.handles.reads.range(&range, caller.requester()).await;
         let Fetched {
-            value,
+            mut value,
             revision,
             reserved,
         } = found.map_err(status)?;
         let header = self.header(reported(revision));
         Ok(match reserved {
-            None => Response::new(messages::found(value, header)),
+            None => {
+                Blob::load_all(value.pairs.iter_mut().map(value_of)).await;
+                Response::new(messages::found(value, header))
+            }
             reserved => self.streamed(large::found(value, header), reserved),
         })
     }
@@ -102,7 +105,7 @@ impl Kv for EtcdService {
         )?;
         let is_serializable = requests::is_serializable(request.get_ref());
         let caller = self.begin_read(request.metadata(), is_serializable).await?;
-        let (done, revision, reserved) = if is_serializable || txn.only_reads() {
+        let (mut done, revision, reserved) = if is_serializable || txn.only_reads() {
             let fetched = self
                 .handles
                 .reads
@@ -121,7 +124,10 @@ impl Kv for EtcdService {
             }
         };
         Ok(match reserved {
-            None => Response::new(messages::txn(done, self.header(revision))),
+            None => {
+                Blob::load_all(done.values_mut()).await;
+                Response::new(messages::txn(done, self.header(revision)))
+            }
             reserved => self.streamed(large::txn(done, self.header(revision)), reserved),
         })
     }
@@ -162,7 +168,7 @@ impl Kv for EtcdService {
     }
 }
 
-/// Submits a write, and reserves memory for the keys that it returns.
+/// Submits a write, and reserves memory for the keys that it returns. If they need none, their values are loaded.
 async fn write_reading(
     service: &EtcdService,
     caller: &EtcdCaller,
@@ -170,11 +176,14 @@ async fn write_reading(
 ) -> Result<(Outcome, Reserved), Status> {
     let claim = service.handles.writes.claim_response(&change, caller.requester());
     let claim = claim.await.map_err(status)?;
-    let outcome = service.write(caller, &change).await?;
+    let mut outcome = service.write(caller, &change).await?;
     let reserved = match (&outcome, claim) {
         (Outcome::Txn { done, .. }, Some(claim)) => claim.settle(done.memory()),
         _ => None,
     };
+    if reserved.is_none() {
+        Blob::load_all(outcome.values_mut()).await;
+    }
     Ok((outcome, reserved))
 }
 
@@ -249,6 +258,10 @@ fn alone(step: Step) -> Change {
         then: vec![step],
         ..Txn::default()
     }))
+}
+
+const fn value_of(pair: &mut Pair) -> &mut Blob {
+    &mut pair.record.value
 }
 
 fn only_step(done: TxnDone) -> Option<StepDone> {

@@ -8,7 +8,7 @@ use etcd_api::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, TxnResponse, WatchResponse,
 };
 use kv_core::etcd::{Found, Pair, Record, StepDone, TxnDone};
-use kv_core::{Event, Value};
+use kv_core::{Blob, Event};
 
 use crate::etcd::messages::{signed, step_header};
 use crate::requests::watches::EventBatch;
@@ -20,7 +20,7 @@ struct KeyValue<'a> {
     key: &'a [u8],
     /// The fields 2 to 4: `create_revision`, `mod_revision` and `version`.
     numbers: [u64; 3],
-    value: Option<&'a Value>,
+    value: Option<&'a Blob>,
     lease: u64,
 }
 
@@ -38,7 +38,7 @@ impl<'a> KeyValue<'a> {
         let numbers = (2..)
             .zip(self.numbers)
             .map(|(tag, number)| number_len(tag, number));
-        let value = value_len(5, self.value.map_or(0, Value::len));
+        let value = value_len(5, self.value.map_or(0, Blob::len));
         value_len(1, self.key.len()) + numbers.sum::<usize>() + value + number_len(6, self.lease)
     }
 
@@ -51,8 +51,9 @@ impl<'a> KeyValue<'a> {
         for (tag, number) in (2..).zip(self.numbers) {
             out.number(tag, number);
         }
-        if let Some(value) = self.value {
-            out.value(5, value.clone());
+        if let Some(value) = self.value.filter(|value| !value.is_empty()) {
+            out.begin(5, value.len());
+            out.share_stored(value);
         }
         out.number(6, self.lease);
     }
@@ -215,7 +216,7 @@ mod tests {
         let pair = |bytes: usize, lease: u64| Pair {
             key: "k".into(),
             record: Record {
-                value: Value::from(&vec![b'v'; bytes][..]),
+                value: Blob::from(&vec![b'v'; bytes][..]),
                 created: 2,
                 modified: 300,
                 version: 1,

@@ -52,7 +52,7 @@ impl Maintenance for EtcdService {
             db_size_in_use: messages::signed(used.max(1)),
             is_learner: self.handles.cluster.is_learner(),
             storage_version: COMMON_VERSION.to_owned(),
-            db_size_quota: messages::signed(self.handles.limits.quota_bytes()),
+            db_size_quota: messages::signed(self.handles.limits.quota().bytes),
             downgrade_info: Some(DowngradeInfo::default()),
         }))
     }

@@ -1,4 +1,4 @@
-//! Builds etcd's response messages.
+//! Builds etcd's small response messages, whose values must be loaded.
 
 use bytes::Bytes;
 use etcd_api::etcdserverpb::response_op::Response;
@@ -7,6 +7,8 @@ use etcd_api::etcdserverpb::{
 };
 use kv_core::Key;
 use kv_core::etcd::{Found, Pair, Record, StepDone, TxnDone};
+
+use crate::transport::outgoing::shared;
 
 /// Converts one of the store's numbers to protobuf's `int64`, saturating.
 pub(crate) fn signed(number: u64) -> i64 {
@@ -24,7 +26,7 @@ fn key_value(name: &Key, record: Record) -> KeyValue {
         mod_revision: signed(record.modified),
         version: signed(record.version),
         lease: record.lease.cast_signed(),
-        value: record.value.into(),
+        value: shared(&record.value),
     }
 }
 

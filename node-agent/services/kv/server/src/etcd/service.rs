@@ -19,7 +19,7 @@ use crate::etcd::errors::{refused, status};
 use crate::etcd::messages::signed;
 use crate::requests::access::{self, CLIENT_ADDRESS, ETCD_TOKEN, Grant, TokenUse, ended_by};
 use crate::requests::budget::{EvictionSignal, Reserved};
-use crate::requests::deadline::{CUT_OFF_TIMEOUT, Deadline};
+use crate::requests::deadline::{CUT_OFF_TIMEOUT, Deadline, LEADER_CHECK_EVERY};
 use crate::requests::{Handles, RequestError, Requester};
 use crate::transport::bodies::IncomingRequest;
 use crate::transport::http::ConnectionSignals;
@@ -35,8 +35,6 @@ const RESPONSE_MARGIN: Duration = Duration::from_millis(20);
 const NEEDS_LEADER: &str = "hasleader";
 /// The timeout of such a request on a member without a leader. It is not 0, so that a normal failover fails no request.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_millis(500);
-/// How often a stream that requires a leader checks that this member has one.
-const LEADER_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Such a stream ends after this many consecutive checks find none. One check is not enough, because it may fall into a
 /// brief election. Ending a stream is costly: a Kubernetes API server then lists all its objects again.
 const LEADERLESS_CHECKS_MAX: u32 = 2;

@@ -12,6 +12,8 @@ use kv_core::auth::Auth;
 use kv_core::etcd::Pair;
 use kv_core::{KvState, View};
 
+use crate::transport::outgoing::shared;
+
 /// The store at one revision. Taking it does not visit the keys.
 pub(crate) struct SnapshotContents {
     view: View,
@@ -30,7 +32,7 @@ impl SnapshotContents {
             view: state.view(),
             leases: leases.collect(),
             auth: state.auth().clone(),
-            memory: state.keys() * size_of::<Pair>() + usize::try_from(state.bytes()).unwrap_or_default(),
+            memory: state.keys() * size_of::<Pair>() + usize::try_from(state.memory()).unwrap_or_default(),
         }
     }
 
@@ -51,11 +53,11 @@ impl SnapshotContents {
         let mut free = (1..=i64::MAX.cast_unsigned())
             .rev()
             .filter(|id| !taken.contains(id));
-        let mut shared = BTreeMap::new();
+        let mut by_ttl = BTreeMap::new();
         for pair in &mut pairs {
             if let Some(ends_ms) = self.view.ttl_ends(&pair.key) {
                 let left_ms = rounded_ms(ends_ms.saturating_sub(now_ms));
-                pair.record.lease = *shared.entry(left_ms).or_insert_with(|| {
+                pair.record.lease = *by_ttl.entry(left_ms).or_insert_with(|| {
                     let id = free.next().expect("a store has fewer leases than there are ids");
                     self.leases.push(lease(id, left_ms));
                     id
@@ -64,15 +66,30 @@ impl SnapshotContents {
         }
         pairs.sort_by_key(|pair| pair.record.modified);
         let pairs: Arc<[Pair]> = pairs.into();
-        let keys = (0..pairs.len()).map(move |place| key_value(&pairs[place]));
-        SnapshotFile::try_with_users(self.view.revision(), self.leases, keys, &users(&self.auth), label)
+        let (all, longest) = (
+            pairs.clone(),
+            pairs.iter().map(|pair| pair.record.value.len()).max(),
+        );
+        let zeros = Bytes::from(vec![0; longest.unwrap_or_default()]);
+        let sized = all
+            .iter()
+            .map(|pair| key_value(pair, zeros.slice(..pair.record.value.len())));
+        let keys =
+            (0..pairs.len()).map(move |place| key_value(&pairs[place], shared(&pairs[place].record.value)));
+        SnapshotFile::try_with_users(
+            self.view.revision(),
+            self.leases,
+            (sized, keys),
+            &users(&self.auth),
+            label,
+        )
     }
 }
 
 /// Chunks, usually of 64 KiB, that are encoded in one task. A slow client keeps this many in memory.
 const CHUNKS_AT_ONCE: usize = 4;
 
-/// Streams a file whose chunks are encoded and hashed on the blocking thread pool. On the service's only thread, that
+/// Streams a file whose chunks are read, encoded and hashed on the blocking thread pool. On the service's only thread, that
 /// work would delay every other request for as long as the client keeps reading.
 pub(crate) fn chunks(
     file: impl Iterator<Item = Result<Bytes, WriteError>> + Send + 'static,
@@ -140,10 +157,10 @@ fn rounded_ms(left_ms: u64) -> u64 {
     seconds.next_multiple_of((seconds / 1000).next_power_of_two()) * 1000
 }
 
-fn key_value(Pair { key, record }: &Pair) -> KeyValue {
+fn key_value(Pair { key, record }: &Pair, value: Bytes) -> KeyValue {
     KeyValue {
         key: Bytes::copy_from_slice(key),
-        value: record.value.clone().into(),
+        value,
         create_revision: record.created,
         mod_revision: record.modified,
         version: record.version,

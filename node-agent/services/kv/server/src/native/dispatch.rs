@@ -14,7 +14,7 @@ use replication::Shutdown;
 use crate::native::outcomes;
 use crate::requests::access::{Grant, Level, TokenUse, ended_by};
 use crate::requests::budget::Reserved;
-use crate::requests::deadline::{CUT_OFF_TIMEOUT, Deadline, now};
+use crate::requests::deadline::{CUT_OFF_TIMEOUT, Deadline, LEADER_CHECK_EVERY, now};
 use crate::requests::events::{EventStream, StreamEvent};
 use crate::requests::{Handles, Requester, metrics};
 
@@ -250,6 +250,21 @@ impl NativeApi {
         self.handles.metrics.record(operation, outcome, took);
     }
 
+    /// Ends a stream once this member is cut off, so that its client resumes at another one. A new stream is not refused,
+    /// because a browser would then give up for good.
+    fn while_in_contact(&self, events: EventStream) -> EventStream {
+        let replica = self.handles.cluster.replica().clone();
+        let cut_off = async move {
+            loop {
+                tokio::time::sleep(LEADER_CHECK_EVERY).await;
+                if replica.is_cut_off() {
+                    return;
+                }
+            }
+        };
+        events.take_until(cut_off).boxed()
+    }
+
     /// Ends a stream with a refusal once `check` refuses its client.
     fn while_readable(
         &self,
@@ -331,10 +346,10 @@ impl NativeApi {
         let write = |change| self.write(change, requester);
         let answer = match operation {
             Operation::Set { key, value, .. } if terms.local => {
-                outcomes::offline(writes.submit_or_queue(key, Some(value), requester).await)?
+                outcomes::offline(writes.submit_or_queue(key, Some(value), requester).await).await?
             }
             Operation::Delete { key } if terms.local => {
-                outcomes::offline(writes.submit_or_queue(key, None, requester).await)?
+                outcomes::offline(writes.submit_or_queue(key, None, requester).await).await?
             }
             Operation::Set { key, value, lifetime } => write(Change::set(key, value, lifetime)).await?,
             Operation::Delete { key } => write(Change::Delete { key }).await?,
@@ -358,7 +373,7 @@ impl NativeApi {
             Operation::Append { journal, value } => write(Change::Append { journal, value }).await?,
             Operation::RemoveJournal { journal } => write(Change::RemoveJournal { journal }).await?,
             Operation::DeleteRange { prefix } => {
-                outcomes::deleted(writes.delete_prefix(&prefix, requester).await)?
+                outcomes::deleted(writes.delete_prefix(&prefix, requester).await).await?
             }
             Operation::Extract {
                 server,
@@ -378,10 +393,10 @@ impl NativeApi {
                 .or_else(outcomes::failed)?,
             Operation::OpenSession => outcomes::opened(sessions.open(requester).await)?,
             Operation::Outcome { ticket } => {
-                outcomes::fate(grant, sessions.outcome(ticket, requester).await)?
+                outcomes::fate(grant, sessions.outcome(ticket, requester).await).await?
             }
             Operation::Cancel { ticket } => {
-                outcomes::fate(grant, sessions.cancel(ticket, requester).await.map(Some))?
+                outcomes::fate(grant, sessions.cancel(ticket, requester).await.map(Some)).await?
             }
             Operation::Publish { address, message } => bus.publish(address, message, deadline).await?,
             Operation::Send { address, message } => bus.send(address, message, deadline).await?,
@@ -391,7 +406,11 @@ impl NativeApi {
             }
             Operation::Watch { prefix, exact, from } => {
                 let events = watches.stream(prefix, exact, from, deadline, until.clone());
-                return events.await.map(NativeResponse::Events);
+                let events = events.await?;
+                return Ok(NativeResponse::Events(match terms.local || terms.blocking {
+                    true => events,
+                    false => self.while_in_contact(events),
+                }));
             }
             Operation::Outbox => {
                 return Ok(NativeResponse::Outbox(writes.outbox().describe(OUTBOX_ROWS_MAX)));
@@ -401,7 +420,7 @@ impl NativeApi {
     }
 
     async fn write(&self, change: Change, requester: Requester<'_>) -> Result<ApiResponse, Refusal> {
-        outcomes::written(self.handles.writes.submit(&change, requester).await, &change)
+        outcomes::written(self.handles.writes.submit(&change, requester).await, &change).await
     }
 
     /// `get_last_log`: returns the lines of the client's copy of a log that no client has received yet. After a

@@ -1,10 +1,11 @@
 //! Translates the results of the request layer into responses and refusals.
 
+use futures::future::OptionFuture;
 use hyper::StatusCode;
 use kv_api::{ApiResponse, Refusal, RequestOutcome, Row};
 use kv_core::auth::AuthError;
 use kv_core::etcd::Declined;
-use kv_core::{Change, Outcome};
+use kv_core::{Blob, Change, Outcome};
 
 use crate::requests::RequestError;
 use crate::requests::access::Grant;
@@ -12,7 +13,7 @@ use crate::requests::rows::{found, timeout};
 use crate::requests::writes::OfflineOutcome;
 
 /// The response to a write.
-pub(crate) fn written(
+pub(crate) async fn written(
     result: Result<Outcome, RequestError>,
     change: &Change,
 ) -> Result<ApiResponse, Refusal> {
@@ -20,18 +21,18 @@ pub(crate) fn written(
         (Ok(done @ Outcome::Done { .. }), Change::Swap { new, .. } | Change::SwapFor { new, .. }) => {
             Ok(ApiResponse {
                 value: new.clone(),
-                ..of(&done)
+                ..of(done).await
             })
         }
-        (Ok(outcome), _) => Ok(of(&outcome)),
+        (Ok(outcome), _) => Ok(of(outcome).await),
         (Err(error), _) => failed(error),
     }
 }
 
 /// The response to a write with `consistent=false`.
-pub(crate) fn offline(result: Result<OfflineOutcome, RequestError>) -> Result<ApiResponse, Refusal> {
+pub(crate) async fn offline(result: Result<OfflineOutcome, RequestError>) -> Result<ApiResponse, Refusal> {
     Ok(match result {
-        Ok(OfflineOutcome::Committed(outcome)) => of(&outcome),
+        Ok(OfflineOutcome::Committed(outcome)) => of(outcome).await,
         Ok(OfflineOutcome::Queued) => ApiResponse {
             valid: true,
             timeout: true,
@@ -45,16 +46,18 @@ pub(crate) fn offline(result: Result<OfflineOutcome, RequestError>) -> Result<Ap
         Ok(OfflineOutcome::Dropped(item)) => ApiResponse {
             valid: false,
             outcome: Some(RequestOutcome::Dropped),
-            ..found(item.as_ref())
+            ..found(item).await
         },
         Err(error) => return failed(error),
     })
 }
 
 /// The response to the deletion of a prefix.
-pub(crate) fn deleted(result: Result<Option<(Outcome, bool)>, RequestError>) -> Result<ApiResponse, Refusal> {
+pub(crate) async fn deleted(
+    result: Result<Option<(Outcome, bool)>, RequestError>,
+) -> Result<ApiResponse, Refusal> {
     let (answer, more) = match result {
-        Ok(Some((outcome, more))) => (of(&outcome), more),
+        Ok(Some((outcome, more))) => (of(outcome).await, more),
         Ok(None) => {
             return Ok(ApiResponse {
                 deleted: Some(0),
@@ -87,12 +90,14 @@ pub(crate) fn opened(result: Result<u64, RequestError>) -> Result<ApiResponse, R
 }
 
 /// The response to a lookup or cancellation of an earlier request.
-pub(crate) fn fate(
+pub(crate) async fn fate(
     grant: &Grant,
     result: Result<Option<Outcome>, RequestError>,
 ) -> Result<ApiResponse, Refusal> {
-    let answer = |outcome: Option<Outcome>| grant.hide_values(with_fate(outcome.as_ref()));
-    result.map(answer).or_else(failed)
+    match result {
+        Ok(outcome) => Ok(grant.hide_values(with_fate(outcome).await)),
+        Err(error) => failed(error),
+    }
 }
 
 /// The response to a failed request. A timeout and an unknown outcome are regular responses; the rest are refusals.
@@ -136,8 +141,9 @@ pub(crate) fn failed(error: RequestError) -> Result<ApiResponse, Refusal> {
     }
 }
 
-fn of(outcome: &Outcome) -> ApiResponse {
-    match outcome {
+async fn of(mut outcome: Outcome) -> ApiResponse {
+    Blob::load_all(outcome.values_mut()).await;
+    match &outcome {
         Outcome::Done { revision } => ApiResponse {
             valid: true,
             revision: Some(*revision),
@@ -147,7 +153,7 @@ fn of(outcome: &Outcome) -> ApiResponse {
             value: Some(value),
             revision,
         } => ApiResponse {
-            value: value.clone(),
+            value: value.read().into(),
             revision: Some(*revision),
             ..ApiResponse::default()
         },
@@ -184,8 +190,8 @@ fn of(outcome: &Outcome) -> ApiResponse {
     }
 }
 
-fn with_fate(outcome: Option<&Outcome>) -> ApiResponse {
-    let fate = match outcome {
+async fn with_fate(outcome: Option<Outcome>) -> ApiResponse {
+    let fate = match &outcome {
         None => RequestOutcome::None,
         Some(
             Outcome::Done { .. }
@@ -200,6 +206,6 @@ fn with_fate(outcome: Option<&Outcome>) -> ApiResponse {
     };
     ApiResponse {
         outcome: Some(fate),
-        ..outcome.map(of).unwrap_or_default()
+        ..OptionFuture::from(outcome.map(of)).await.unwrap_or_default()
     }
 }

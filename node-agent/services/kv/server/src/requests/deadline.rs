@@ -8,6 +8,9 @@ use tokio::time::{Instant, sleep_until};
 /// do not spin.
 pub(crate) const CUT_OFF_TIMEOUT: Duration = Duration::from_millis(20);
 
+/// How often a stream checks that this member has a leader.
+pub(crate) const LEADER_CHECK_EVERY: Duration = Duration::from_secs(1);
+
 /// The two deadlines of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Deadline {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_core::{Change, KvState};
-use operator_api::config::KV_STORAGE_BYTES_MAX;
+use operator_api::Bytes;
 use replication::{Leadership, Replica};
 use tokio::time::{Instant, sleep_until};
 
@@ -20,6 +20,8 @@ use crate::requests::reads::ReadBarrier;
 const QUOTA_PART: u64 = 4;
 /// Minimum size limit of the history, for stores with a small quota.
 const BYTES_MIN: u64 = 1 << 20;
+/// Maximum of `historyBytesMax`.
+const BYTES_MAX: Bytes = Bytes::gibi(8);
 /// How long a revision stays readable if no client compacts it.
 const KEPT_FOR: Duration = Duration::from_secs(3600);
 /// How many times per retention period a member samples its revision, to estimate the age of revisions.
@@ -81,10 +83,10 @@ impl MvccHistory {
     fn retention(&self) -> Retention {
         let (settings, default) = (
             self.limits.settings(),
-            Retention::of_quota(self.limits.quota_bytes()),
+            Retention::of_quota(self.limits.quota().scale),
         );
         self.retention.unwrap_or(Retention {
-            bytes_max: match settings.limits.history_bytes_max.min(KV_STORAGE_BYTES_MAX).0 {
+            bytes_max: match settings.limits.history_bytes_max.min(BYTES_MAX).0 {
                 0 => default.bytes_max,
                 bytes => bytes,
             },

@@ -9,7 +9,7 @@ pub(crate) mod timers;
 
 use std::sync::Arc;
 
-use kv_api::{ApiResponse, Row};
+use kv_api::ApiResponse;
 use kv_core::auth::AuthError;
 use kv_core::etcd::{Declined, Span};
 use kv_core::{Key, KvState, Owner};
@@ -120,7 +120,7 @@ impl Leases {
             valid: true,
             lease: Some(id),
             ttl_ms: Some(self.remaining_ms(expires_ms)),
-            items: Some(items),
+            items: Some(rows::loaded(items).await),
             more,
             ..ApiResponse::default()
         }))
@@ -213,7 +213,7 @@ fn check_owner(state: &KvState, id: u64, grant: &Grant) -> Result<(), RequestErr
 }
 
 /// The keys with their values, and whether the list was cut short.
-fn page(state: &KvState, keys: Vec<Key>) -> (Vec<Row>, bool) {
+fn page(state: &KvState, keys: Vec<Key>) -> (Vec<rows::StoredRow>, bool) {
     let (mut page, mut bytes) = (Vec::new(), 0);
     for key in keys {
         let Some(item) = state.get(&key) else { continue };

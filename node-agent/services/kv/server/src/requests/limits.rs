@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use base::Reloadable;
 use kv_core::Policy;
-use operator_api::Bytes;
-use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvSettings};
+use operator_api::config::{KvConflictPolicy, KvSettings};
 use tokio::sync::watch;
 
 use crate::requests::access::{AdminTokens, Entry, Tokens};
 use crate::requests::budget::Budget;
 use crate::requests::metrics::Metrics;
+use crate::requests::quota::Quota;
 
 /// The options in force, and what is derived or loaded from them. A change closes no connection.
 #[derive(Debug, Clone)]
 pub struct LiveSettings {
     /// The options as they are declared. Of addresses and `tls`, only the values at the start count.
     pub settings: Arc<KvSettings>,
-    /// The storage quota that applies to this process, in bytes.
-    pub quota_bytes: u64,
+    /// How much the store may hold on this member.
+    pub quota: Quota,
     /// The clients' tokens. Without them, every client has all rights.
     pub tokens: Option<Reloadable<Tokens>>,
     /// The CAs of which clients need a certificate.
@@ -31,23 +31,9 @@ pub struct LiveSettings {
 }
 
 impl LiveSettings {
-    /// The quota in force, and the configured one.
-    #[must_use]
-    pub fn quotas(&self) -> (u64, Bytes) {
-        (self.quota_bytes, self.settings.limits.storage_bytes_max)
-    }
-
     /// Maximum number of client connections.
     pub(crate) fn connections_max(&self) -> usize {
         self.settings.limits.connections_max as usize
-    }
-}
-
-/// What to raise for a larger `quota`, which is less than the `configured` one on a member that lacks the memory for that.
-pub(crate) fn quota_limit(quota: u64, configured: Bytes) -> &'static str {
-    match quota < configured.min(KV_STORAGE_BYTES_MAX).0 {
-        true => "this member's memory limit",
-        false => "storageBytesMax",
     }
 }
 
@@ -64,7 +50,7 @@ pub struct RequestLimits {
 impl RequestLimits {
     pub(crate) fn new(live: &LiveSettings, is_edge_cache: bool, metrics: &Metrics) -> Self {
         // An edge cache has no quota and runs on a small machine, so it gets the smallest budgets.
-        let sized_for = if is_edge_cache { 0 } else { live.quota_bytes };
+        let sized_for = if is_edge_cache { 0 } else { live.quota.scale };
         Self {
             live: watch::Sender::new(live.clone()),
             bodies: Budget::of_bodies(sized_for, metrics.bodies.clone()),
@@ -82,14 +68,10 @@ impl RequestLimits {
         self.live.borrow().settings.limits.value_bytes_max.in_memory()
     }
 
-    /// Storage quota, in bytes.
+    /// How much the store may hold.
     #[must_use]
-    pub fn quota_bytes(&self) -> u64 {
-        self.live.borrow().quota_bytes
-    }
-
-    pub(crate) fn quotas(&self) -> (u64, Bytes) {
-        self.live.borrow().quotas()
+    pub fn quota(&self) -> Quota {
+        self.live.borrow().quota
     }
 
     /// How long past its timeout a client waits for an undecided write before the response is `unknown`.

@@ -7,9 +7,9 @@ mod overlay;
 use std::sync::Arc;
 
 use base::blocking;
-use kv_api::{ApiResponse, Refusal, Row};
+use kv_api::{ApiResponse, Refusal};
 use kv_core::etcd::{Declined, Found, Range, Txn, TxnDone};
-use kv_core::{KvState, Span};
+use kv_core::{KvState, Span, View};
 use replication::Replica;
 use tokio::sync::Semaphore;
 
@@ -17,7 +17,7 @@ use crate::requests::access::{Authenticator, Grant, Level};
 use crate::requests::deadline::Deadline;
 use crate::requests::outbox::Outbox;
 use crate::requests::outbox::queue::PendingItem;
-use crate::requests::rows::{self, found, timeout};
+use crate::requests::rows::{self, StoredRow, found, timeout};
 use crate::requests::{RequestError, Requester};
 pub use barrier::{Fetched, ReadBarrier};
 
@@ -73,7 +73,7 @@ impl Reads {
         }
         let read = |state: &KvState| (state.get(key).cloned(), state.ends(key));
         match self.barrier.unexpired(deadline, read).await {
-            Some(item) => found(item.as_ref()),
+            Some(item) => found(item).await,
             None => timeout(),
         }
     }
@@ -88,7 +88,7 @@ impl Reads {
             (Some(PendingItem(item)), _) => ApiResponse {
                 revision: None,
                 remembered: true,
-                ..found(item.as_ref())
+                ..found(item).await
             },
             (None, item) => {
                 let now = self.replica.unix_ms();
@@ -97,7 +97,7 @@ impl Reads {
                 self.barrier
                     .make_durable(item.as_ref().map_or(revision, |item| item.revision))
                     .await;
-                found(item.as_ref().filter(|_| !is_overdue))
+                found(item.filter(|_| !is_overdue)).await
             }
         }
     }
@@ -115,21 +115,20 @@ impl Reads {
                 return timeout();
             }
             let (rows, revision) = overlay::list(&self.replica, &self.outbox, (prefix, after), limit);
-            let page = page(rows.into_values(), limit, revision);
             self.barrier.make_durable(revision).await;
-            return page;
+            return Page::of(rows.into_values(), limit, revision).response().await;
         }
         let read = |state: &KvState| {
             let items = state.scan(&Span::page(prefix, after)).map(rows::pair);
-            let page = page(items, limit, state.revision());
-            let keys = page.items.iter().flatten().filter_map(|row| row.key.as_deref());
+            let page = Page::of(items, limit, state.revision());
+            let keys = page.0.iter().filter_map(|(row, _)| row.key.as_deref());
             let expires = keys.filter_map(|key| state.ends(key)).min();
             (page, expires)
         };
-        self.barrier
-            .unexpired(requester.deadline, read)
-            .await
-            .unwrap_or_else(timeout)
+        match self.barrier.unexpired(requester.deadline, read).await {
+            Some(page) => page.response().await,
+            None => timeout(),
+        }
     }
 
     /// Reads up to `limit` entries of a journal, starting at index `from`. The caller has checked the client's rights.
@@ -152,7 +151,13 @@ impl Reads {
         } else {
             self.barrier.linearizable(requester.deadline, read).await
         };
-        read.unwrap_or_else(|| Ok(timeout()))
+        let Some((response, rows)) = read.transpose()? else {
+            return Ok(timeout());
+        };
+        Ok(ApiResponse {
+            entries: response.valid.then_some(rows::loaded(rows).await),
+            ..response
+        })
     }
 
     /// Reads a key range, at the current or an older revision.
@@ -164,21 +169,30 @@ impl Reads {
         range: &Range,
         requester: Requester<'_>,
     ) -> Result<Fetched<Found>, RequestError> {
-        if !requester.terms.local && self.replica.local(|state| state.is_long_read(range)) {
-            return Box::pin(self.long_range(range, requester)).await;
+        // A view lacks the queued offline writes, which a local read must see.
+        let needs_overlay =
+            || requester.terms.local && !self.outbox.keys(|key| range.span.has(key.as_bytes())).is_empty();
+        if self.replica.local(|state| state.is_long_read(range)) && !needs_overlay() {
+            let (check, own) = (
+                |grant: &Grant| grant.check_span(Level::Read, &range.span),
+                range.clone(),
+            );
+            let read = move |view: &View| view.find(&own).map_err(RequestError::Declined);
+            return Box::pin(self.read_apart(requester, check, read, Found::memory)).await;
         }
         let local = || overlay::range(&self.replica, &self.outbox, range);
         self.fetch_keys(range, requester, |state| state.find(range), local)
             .await
     }
 
-    /// Reads a range from a view, on another thread, so that it holds up no other request.
-    async fn long_range(
+    /// Evaluates `read` on a view, on another thread, so that it holds up no other request.
+    async fn read_apart<T: Send + 'static>(
         &self,
-        range: &Range,
         requester: Requester<'_>,
-    ) -> Result<Fetched<Found>, RequestError> {
-        let check = |grant: &Grant| grant.check_span(Level::Read, &range.span);
+        check: impl Fn(&Grant) -> Result<(), Refusal>,
+        read: impl Fn(&View) -> Result<T, RequestError> + Clone + Send + 'static,
+        memory: fn(&T) -> usize,
+    ) -> Result<Fetched<T>, RequestError> {
         check(requester.grant).map_err(RequestError::Denied)?;
         let claim = self.barrier.responses.claim();
         loop {
@@ -186,18 +200,22 @@ impl Reads {
                 permit = self.long_reads.clone().acquire_owned() => permit,
                 () = crate::requests::deadline::reached(requester.deadline.at) => return Err(RequestError::Timeout),
             };
-            let (view, range) = (
-                self.barrier.current(requester.deadline, KvState::view).await?,
-                range.clone(),
-            );
+            let view = if requester.terms.local {
+                let view = self.replica.local(KvState::view);
+                self.barrier.make_durable(view.revision()).await;
+                view
+            } else {
+                self.barrier.current(requester.deadline, KvState::view).await?
+            };
             self.authenticator
-                .confirm(requester.grant, check)
+                .confirm(requester.grant, &check)
                 .map_err(RequestError::Denied)?;
+            let read = read.clone();
             // The thread owns the permit, because it continues if the client disconnects.
-            let read = blocking(move || (view.find(&range), view.revision(), drop(permit))).await;
-            let (found, revision, ()) = read.map_err(|_| RequestError::Timeout)?;
-            let value = found.map_err(RequestError::Declined)?;
-            if claim.covers(value.memory()) {
+            let read = blocking(move || (read(&view), view.revision(), drop(permit))).await;
+            let (value, revision, ()) = read.map_err(|_| RequestError::Timeout)?;
+            let value = value?;
+            if claim.covers(memory(&value)) {
                 let reserved = claim.reserved();
                 return Ok(Fetched {
                     value,
@@ -253,6 +271,14 @@ impl Reads {
     /// # Errors
     /// Those of [`Reads::range`], and when the transaction reads too much.
     pub async fn txn(&self, txn: &Txn, requester: Requester<'_>) -> Result<Fetched<TxnDone>, RequestError> {
+        if self.replica.local(|state| state.may_read_disk(txn)) {
+            let (check, own) = (|grant: &Grant| grant.check_txn(txn), Arc::new(txn.clone()));
+            let read = move |view: &View| {
+                let done = view.answer_txn(&own).ok_or(RequestError::ReadsTooMuch)?;
+                done.map_err(RequestError::Declined)
+            };
+            return Box::pin(self.read_apart(requester, check, read, TxnDone::memory)).await;
+        }
         requester.grant.check_txn(txn).map_err(RequestError::Denied)?;
         let read = |state: &KvState| {
             state.response_bytes(txn).ok_or(RequestError::ReadsTooMuch)?;
@@ -294,22 +320,31 @@ impl Reads {
     }
 }
 
-/// A response with as many rows as `limit` and [`PAGE_BYTES_MAX`] allow.
-fn page(rows: impl Iterator<Item = Row>, limit: usize, revision: u64) -> ApiResponse {
-    let (mut items, mut bytes, mut is_cut) = (Vec::new(), 0, false);
-    for row in rows {
-        if items.len() == limit || bytes >= PAGE_BYTES_MAX {
-            is_cut = true;
-            break;
+/// The rows of a list, whether there are more, and the store's revision.
+struct Page(Vec<StoredRow>, bool, u64);
+
+impl Page {
+    /// Takes as many rows as `limit` and [`PAGE_BYTES_MAX`] allow.
+    fn of(rows: impl Iterator<Item = StoredRow>, limit: usize, revision: u64) -> Self {
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        for (row, value) in rows {
+            if items.len() == limit || bytes >= PAGE_BYTES_MAX {
+                return Self(items, true, revision);
+            }
+            bytes += value.len() + row.key.as_ref().map_or(0, |key| key.len());
+            items.push((row, value));
         }
-        bytes += row.value.len() + row.key.as_ref().map_or(0, |key| key.len());
-        items.push(row);
+        Self(items, false, revision)
     }
-    ApiResponse {
-        valid: true,
-        revision: Some(revision),
-        items: Some(items),
-        more: is_cut,
-        ..ApiResponse::default()
+
+    async fn response(self) -> ApiResponse {
+        let Self(rows, more, revision) = self;
+        ApiResponse {
+            valid: true,
+            revision: Some(revision),
+            items: Some(rows::loaded(rows).await),
+            more,
+            ..ApiResponse::default()
+        }
     }
 }

@@ -93,30 +93,28 @@ impl StatusHandle {
     }
 }
 
-/// The store size, in bytes, at which the status raises the quota alarm: 90 % of the quota.
-#[must_use]
-pub const fn alarm_at(quota_bytes: u64) -> u64 {
-    quota_bytes - quota_bytes / 10
-}
-
 /// A summary of the member's store, for the status page.
 pub fn detail(
     replica: &Replica<KvState>,
     member_address: SocketAddr,
-    (quota_bytes, configured): (u64, operator_api::Bytes),
+    quota: super::quota::Quota,
     status: &StatusHandle,
 ) -> serde_json::Value {
+    let loading = || serde_json::json!({"memberAddress": member_address.to_string(), "loadsSnapshot": true});
+    if replica.glance(|_| ()).is_none() {
+        return loading();
+    }
     let (outbox, outbox_bytes, alarm) = status.outbox();
     let access = status.authenticator().map(Authenticator::describe);
-    replica.local(|state| {
+    let summary = replica.glance(|state| {
         serde_json::json!({
             "memberAddress": member_address.to_string(),
             "keys": state.keys(),
             "bytes": state.bytes(),
-            "quotaBytes": quota_bytes,
-            "quotaAlarm": (state.used() >= alarm_at(quota_bytes)).then(|| format!(
-                "the store holds {} of {quota_bytes} bytes: remove something, or raise {}",
-                state.used(), super::limits::quota_limit(quota_bytes, configured)
+            "quotaBytes": quota.bytes,
+            "quotaAlarm": quota.alarm(state).map(|usage| format!(
+                "the store holds {} of {} bytes: remove something, or raise {}",
+                usage.used, usage.limit, usage.limit_name
             )),
             "leases": state.leases(),
             "journals": state.journals(),
@@ -128,7 +126,8 @@ pub fn detail(
             "outboxAlarm": alarm,
             "access": access,
         })
-    })
+    });
+    summary.unwrap_or_else(loading)
 }
 
 /// The newest entries of all journals.
@@ -136,7 +135,9 @@ pub fn detail(
 pub fn journal_tail(state: &KvState) -> Vec<serde_json::Value> {
     let rows = state.journal_tail(TAIL_ENTRIES).into_iter();
     rows.map(|(name, number, entry)| {
-        let text = String::from_utf8_lossy(entry.value.as_ref());
+        // The page does not wait for the disk.
+        let bytes = entry.value.try_read().unwrap_or_default();
+        let text = String::from_utf8_lossy(&bytes);
         serde_json::json!({
             "journal": name,
             "entry": number,

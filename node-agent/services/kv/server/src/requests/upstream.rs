@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use kv_core::{OfflineWrite, Outcome, Owner};
-use replication::NodeId;
+use kv_core::{KvState, OfflineWrite, Outcome, Owner};
+use replication::{NodeId, Replica};
 use tokio::sync::watch;
 
 use crate::requests::peer::{Login, LoginOutcome, TokensCopy};
@@ -32,4 +32,9 @@ pub trait Upstream: Send + Sync {
 
     /// Asks the group to merge queued offline writes. Returns `None` if no member reported the outcome.
     fn merge(&self, member: NodeId, writes: Vec<(Owner, OfflineWrite)>) -> BoxFuture<'_, Option<Outcome>>;
+}
+
+/// UUID of the group whose keys an edge cache holds; 0 for none.
+pub(crate) fn copied_group(replica: &Replica<KvState>) -> u128 {
+    replica.local(|state| state.extent().map_or(0, |extent| extent.group))
 }

@@ -5,7 +5,6 @@ mod alarm;
 mod lease_guard;
 pub(crate) mod offline;
 pub(crate) mod proposer;
-mod quota;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -285,11 +284,11 @@ impl Writes {
     }
 
     async fn exceeds_quota(&self, change: &Change, deadline: Deadline) -> Option<String> {
-        let (quota, configured) = self.limits.quotas();
-        let excess = |state: &KvState| quota::excess(state, change, quota, configured);
+        let quota = self.limits.quota();
+        let excess = |state: &KvState| quota.excess(state, change);
         self.barrier.objection(deadline, excess).await.inspect(|_| {
             self.last_refusal
-                .send_replace(Some((tokio::time::Instant::now(), self.free_bytes())));
+                .send_replace(Some((tokio::time::Instant::now(), self.usage().free())));
         })
     }
 

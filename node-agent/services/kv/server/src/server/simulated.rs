@@ -114,7 +114,7 @@ impl Front {
         let settings = RequestSettings {
             live: crate::requests::LiveSettings {
                 settings: Arc::new(declared),
-                quota_bytes: u64::MAX,
+                quota: crate::requests::quota::Quota::NONE,
                 tokens: None,
                 client_cas: None,
                 entry: crate::server::Entry::Open,
@@ -152,7 +152,7 @@ impl Front {
                     .cluster
                     .replica()
                     .local(|state| state.get(&**key).cloned());
-                return Ok(found(item.as_ref()));
+                return Ok(found(item).await);
             }
             Operation::Get { key } if !terms.local && is_planted("ends-by-own-clock") => {
                 return Ok(self.get_by_own_clock(key, terms).await);
@@ -225,10 +225,7 @@ impl Front {
             false => Deadline::new(terms.timeout.unwrap_or(DEFAULT_TIMEOUT), DOUBT),
         };
         match self.0.handles.reads.barrier().linearizable(deadline, read).await {
-            Some((item, ends)) => found(
-                item.as_ref()
-                    .filter(|_| ends.is_none_or(|ends| ends > unix_ms(0))),
-            ),
+            Some((item, ends)) => found(item.filter(|_| ends.is_none_or(|ends| ends > unix_ms(0)))).await,
             None => timeout(),
         }
     }

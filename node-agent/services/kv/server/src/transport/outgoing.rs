@@ -10,12 +10,14 @@ pub mod protobuf;
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{self, Stream, StreamExt as _};
+use kv_core::{Blob, Value};
 
 use crate::requests::budget::ReservationHold;
 
@@ -41,6 +43,10 @@ pub struct Outgoing {
 
 enum OutgoingPart {
     Value(Bytes, ValueEncoding),
+    /// A value of the store that is read from the disk when its turn comes.
+    Stored(Blob),
+    /// That value, while another thread waits for the disk.
+    Loading(BoxFuture<'static, Arc<[u8]>>),
     /// Appends the next item of a list; returns `false` at the end.
     Items(Box<dyn FnMut(&mut Outgoing) -> bool + Send>),
 }
@@ -85,6 +91,14 @@ impl Outgoing {
     /// Appends a value without copying it.
     pub fn share(&mut self, value: impl AsRef<[u8]> + Into<Bytes>) {
         self.share_as(value, ValueEncoding::Raw);
+    }
+
+    /// Appends a value of the store. One that is on the disk is not read yet, so a response of any size needs little memory.
+    pub fn share_stored(&mut self, value: &Blob) {
+        match value.is_on_disk() {
+            true => self.push(value.len(), OutgoingPart::Stored(value.clone())),
+            false => self.share(Value::from(value.read())),
+        }
     }
 
     fn share_as(&mut self, value: impl AsRef<[u8]> + Into<Bytes>, form: ValueEncoding) {
@@ -138,11 +152,24 @@ impl Outgoing {
 
     /// Continues encoding into `buffer`, and returns a chunk once one is full. At the end of the message, the remainder
     /// stays in `buffer`.
-    fn next_chunk(&mut self, buffer: &mut Vec<u8>) -> Option<Bytes> {
+    fn poll_chunk(&mut self, buffer: &mut Vec<u8>, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let raw = |bytes| OutgoingPart::Value(Bytes::from_owner(bytes), ValueEncoding::Raw);
         while buffer.len() < CHUNK_BYTES {
             match self.parts.pop_front() {
-                None if self.tail.is_empty() => return None,
+                None if self.tail.is_empty() => return Poll::Ready(None),
                 None => self.end_tail(),
+                Some(OutgoingPart::Stored(value)) => {
+                    let cached = value.try_read().map(raw);
+                    self.parts
+                        .push_front(cached.unwrap_or_else(|| OutgoingPart::Loading(value.load().boxed())));
+                }
+                Some(OutgoingPart::Loading(mut loading)) => {
+                    let Poll::Ready(bytes) = loading.poll_unpin(context) else {
+                        self.parts.push_front(OutgoingPart::Loading(loading));
+                        return Poll::Pending;
+                    };
+                    self.parts.push_front(raw(bytes));
+                }
                 Some(OutgoingPart::Value(mut value, form)) => {
                     let is_shared = form == ValueEncoding::Raw && value.len() >= SHARED_BYTES_MIN;
                     if is_shared && !buffer.is_empty() {
@@ -154,7 +181,7 @@ impl Outgoing {
                         self.parts.push_front(OutgoingPart::Value(value, form));
                     }
                     if is_shared {
-                        return Some(slice);
+                        return Poll::Ready(Some(slice));
                     }
                     form.write(&slice, buffer);
                 }
@@ -175,17 +202,14 @@ impl Outgoing {
                 }
             }
         }
-        Some(mem::take(buffer).into())
+        Poll::Ready(Some(mem::take(buffer).into()))
     }
 
-    /// Encodes the whole message into one buffer.
-    pub fn into_vec(mut self) -> Vec<u8> {
-        let (mut whole, mut buffer) = (Vec::with_capacity(self.len()), Vec::new());
-        while let Some(chunk) = self.next_chunk(&mut buffer) {
-            whole.extend_from_slice(&chunk);
-        }
-        whole.append(&mut buffer);
-        whole
+    /// Encodes the whole message into one buffer. Its values must be in memory.
+    #[cfg(test)]
+    pub(crate) fn into_vec(self) -> Vec<u8> {
+        let all = chunks(stream::iter([Ok::<_, ()>(self)])).map(Result::unwrap);
+        all.collect::<Vec<_>>().now_or_never().unwrap().concat()
     }
 
     fn held(&self, bytes: Bytes) -> Bytes {
@@ -196,6 +220,11 @@ impl Outgoing {
     }
 }
 
+/// A value of the store for a small message. It blocks on the disk unless the value is loaded.
+pub(crate) fn shared(value: &Blob) -> Bytes {
+    Value::from(value.read()).into()
+}
+
 /// Encodes a stream of messages into chunks. Small messages that are ready together share a chunk. An error is yielded
 /// after all preceding data.
 pub fn chunks<E>(messages: impl Stream<Item = Result<Outgoing, E>>) -> impl Stream<Item = Result<Bytes, E>> {
@@ -203,7 +232,7 @@ pub fn chunks<E>(messages: impl Stream<Item = Result<Outgoing, E>>) -> impl Stre
     let (mut current, mut buffer, mut error) = (Outgoing::default(), Vec::new(), None);
     stream::poll_fn(move |context| {
         loop {
-            if let Some(chunk) = current.next_chunk(&mut buffer) {
+            if let Some(chunk) = ready!(current.poll_chunk(&mut buffer, context)) {
                 return Poll::Ready(Some(Ok(current.held(chunk))));
             }
             let sent = mem::take(&mut current);

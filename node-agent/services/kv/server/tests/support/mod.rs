@@ -294,7 +294,7 @@ impl Group {
     /// The store's part of a member's status, which needs no token.
     pub(crate) fn detail(&self, number: usize) -> Value {
         let member = &self.members[&number];
-        let quotas = self.live_settings(self.address(number)).quotas();
+        let quotas = self.live_settings(self.address(number)).quota;
         kv_server::server::detail(&member.replica, self.address(number), quotas, &member.shown)
     }
 
@@ -612,7 +612,7 @@ impl Group {
     fn live_settings(&self, own: SocketAddr) -> kv_server::server::LiveSettings {
         let mut settings = KvSettings::at(self.leaders.local_addr().unwrap(), own);
         settings.limits.value_bytes_max = operator_api::Bytes(VALUE_BYTES_MAX as u64);
-        settings.limits.storage_bytes_max = operator_api::Bytes(self.quota_bytes);
+        settings.limits.storage_bytes_max = Some(operator_api::Bytes(self.quota_bytes));
         settings.limits.connections_max = 64;
         settings.conflicts = vec![KvConflicts {
             prefix: "kept/".to_owned(),
@@ -624,7 +624,11 @@ impl Group {
         let tokens = self.access.tokens.as_deref();
         kv_server::server::LiveSettings {
             settings: settings.into(),
-            quota_bytes: self.quota_bytes,
+            quota: kv_server::server::Quota {
+                bytes: self.quota_bytes,
+                scale: self.quota_bytes,
+                memory: u64::MAX,
+            },
             entry: kv_server::server::Entry::Open,
             admin: None,
             client_cas: client_ca.map(|file| kv_server::server::ClientCas::load(file.into(), None).unwrap()),

@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use super::large;
 use crate::native::proto::{self, Answer, Change, Entry, Message, Row, TicketRequest, WatchResponse};
 use crate::requests::events::StreamEvent;
-use crate::transport::outgoing::Outgoing;
+use crate::transport::outgoing::{Outgoing, shared};
 
 /// Metadata key on an error: the oldest revision or journal entry that is still available.
 const OLDEST: &str = "quorate-oldest";
@@ -151,7 +151,7 @@ impl From<Event> for Change {
             raw_key,
             revision: event.revision,
             removed: event.value.is_none(),
-            value: event.value.map_or_else(Bytes::new, Bytes::from),
+            value: shared(&event.value.unwrap_or_default()),
         }
     }
 }

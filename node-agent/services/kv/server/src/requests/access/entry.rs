@@ -22,7 +22,7 @@ pub enum Entry {
     /// Only its options and its users restrict clients.
     #[default]
     Open,
-    /// It is closed, and its group has not made its CA yet.
+    /// It is closed, and its group has not made its CA yet, or has not got its users from the operator.
     Pending,
     /// Clients need TLS, except on loopback.
     Closed {

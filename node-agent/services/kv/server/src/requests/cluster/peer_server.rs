@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_core::{Change, Command, KvState, OfflineWrite, Outcome, Owner, Request};
+use kv_core::{Blob, Change, Command, KvState, OfflineWrite, Outcome, Owner, Request};
 use replication::AskError;
 
 use crate::requests::access::Authenticator;
@@ -78,8 +78,11 @@ impl PeerServer {
                     Ok(()) => self.leader.order_here(command).await,
                     Err(reason) => Err(reason),
                 })
+                .await
             }
-            PeerRequest::Merge { member, remembered } => order_reply(self.merge(member, remembered).await),
+            PeerRequest::Merge { member, remembered } => {
+                order_reply(self.merge(member, remembered).await).await
+            }
             PeerRequest::Leases(queries) => {
                 let statuses = self.leader.query_leases_here(queries).await;
                 statuses.map_or_else(PeerResponse::NotOrdered, PeerResponse::Leases)
@@ -127,18 +130,21 @@ impl PeerServer {
     /// An edge cache has acknowledged its writes without knowing the quota, so the store may exceed that by one full outbox.
     /// Further writes wait in the outbox, which then refuses the cache's clients.
     fn has_room_for(&self, writes: &[(Owner, OfflineWrite)]) -> bool {
-        let used = self.leader.replica.local(KvState::used);
-        used <= self
-            .limits
-            .quota_bytes()
-            .saturating_add(outbox::queue::BYTES_MAX as u64)
+        let usage = self
+            .leader
+            .replica
+            .local(|state| self.limits.quota().usage(state));
+        usage.used <= usage.limit.saturating_add(outbox::queue::BYTES_MAX as u64)
             || writes.iter().all(|(_, write)| write.value.is_none())
     }
 }
 
-fn order_reply(ordered: Result<Vec<Outcome>, NoOutcome>) -> PeerResponse {
+async fn order_reply(ordered: Result<Vec<Outcome>, NoOutcome>) -> PeerResponse {
     match ordered {
-        Ok(outcomes) => PeerResponse::Ordered(outcomes),
+        Ok(mut outcomes) => {
+            Blob::load_all(Vec::from_iter(outcomes.iter_mut().flat_map(Outcome::values_mut))).await;
+            PeerResponse::Ordered(outcomes)
+        }
         Err(NoOutcome::NotOrdered(why)) => PeerResponse::NotOrdered(why),
         Err(_) => PeerResponse::InDoubt,
     }

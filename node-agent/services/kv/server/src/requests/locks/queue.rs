@@ -43,7 +43,10 @@ impl Arrival {
         // No cleanup deletes such a key, so a holder that keeps repeating its call need not wake the watchers.
         let settled = state.record(&key).filter(|record| {
             record.version > 1
-                && record.value == value
+                && record
+                    .value
+                    .try_read()
+                    .is_some_and(|stored| *stored == *value.as_ref())
                 && last_before(state, prefix, record.created).is_none()
         });
         let has_changed = settled.map(|record| Compare {

@@ -249,7 +249,7 @@ impl EtcdMetrics {
         ] {
             families.extend(gauge_of(Opts::new(name, help).const_label(label, value), 1)?);
         }
-        let counts = replica.local(KvState::write_counts);
+        let counts = replica.glance(KvState::write_counts).unwrap_or_default();
         for (name, help, count) in [
             ("etcd_mvcc_put_total", "Applied puts.", counts.puts),
             ("etcd_mvcc_delete_total", "Deleted keys.", counts.deletes),
@@ -273,7 +273,7 @@ fn gauge_of(options: Opts, value: u64) -> prometheus::Result<Vec<MetricFamily>> 
 fn gauges(handles: &Handles) -> [(&'static str, &'static str, u64); 11] {
     let (replica, leader) = (handles.cluster.replica(), handles.cluster.leader());
     let read = |state: &KvState| (state.used(), state.keys() as u64, state.revision());
-    let (used, keys, revision) = replica.local(read);
+    let (used, keys, revision) = replica.glance(read).unwrap_or_default();
     let applied = *replica.applied().borrow();
     [
         (
@@ -304,7 +304,7 @@ fn gauges(handles: &Handles) -> [(&'static str, &'static str, u64); 11] {
         (
             "etcd_server_quota_backend_bytes",
             "The storage quota.",
-            handles.limits.quota_bytes(),
+            handles.limits.quota().bytes,
         ),
         // Alerts compare the total with the quota, and advise a defragmentation if less of it is in use.
         (

@@ -4,7 +4,7 @@
 //! happen. If some have been compacted, the cache scans all keys instead. Values that it already has are omitted, so
 //! resynchronizing after a long outage costs little more than the changed data.
 
-use kv_core::{Copied, Key, KvState, Merged};
+use kv_core::{Blob, Copied, Key, KvState, Merged};
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -88,6 +88,18 @@ pub enum FeedStep {
 }
 
 impl FeedPart {
+    /// The stored values in the part.
+    pub(crate) fn values_mut(&mut self) -> Vec<&mut Blob> {
+        let (Self::Changes { keys, .. } | Self::Keys { keys, .. }) = self else {
+            return Vec::new();
+        };
+        let values = keys.iter_mut().filter_map(|(_, copied)| match copied {
+            Copied::Item(item) => Some(&mut item.value),
+            _ => None,
+        });
+        values.collect()
+    }
+
     /// Whether this part ends the feed.
     #[must_use]
     pub const fn is_last(&self) -> bool {

@@ -4,18 +4,20 @@ use hyper::StatusCode;
 use kv_api::{ApiResponse, Refusal, Row};
 use kv_core::{Compacted, Entry, KvState};
 
+use crate::requests::rows::StoredRow;
+
 /// A page ends once its entries reach this size.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// Up to `limit` entries of the journal `name`, starting at index `from`.
+/// Up to `limit` entries of the journal `name`, starting at index `from`, and the rest of the response.
 pub(super) fn page(
     state: &KvState,
     name: &str,
     from: Option<u64>,
     limit: usize,
-) -> Result<ApiResponse, Refusal> {
+) -> Result<(ApiResponse, Vec<StoredRow>), Refusal> {
     let entries = match state.journal(name, from) {
-        None => return Ok(ApiResponse::default()),
+        None => return Ok(Default::default()),
         Some(Err(Compacted { oldest })) => {
             return Err(Refusal {
                 oldest: Some(oldest),
@@ -33,20 +35,19 @@ pub(super) fn page(
             is_cut = true;
             break;
         }
-        bytes += value.as_ref().len();
+        bytes += value.len();
         let row = Row {
             index: Some(index),
             unix_ms: Some(*unix_ms),
-            value: value.clone(),
             ..Row::default()
         };
-        rows.push(row);
+        rows.push((row, value.clone()));
     }
-    Ok(ApiResponse {
+    let response = ApiResponse {
         valid: true,
         index: Some(state.journal_last(name)),
-        entries: Some(rows),
         more: is_cut,
         ..ApiResponse::default()
-    })
+    };
+    Ok((response, rows))
 }

@@ -12,7 +12,7 @@ use replication::Replica;
 
 use crate::requests::outbox::Outbox;
 use crate::requests::outbox::queue::PendingItem;
-use crate::requests::rows;
+use crate::requests::rows::{self, StoredRow};
 
 /// The keys with `prefix` that sort after `after`, and the store's revision. There are more than `limit` rows if more
 /// keys exist.
@@ -21,14 +21,15 @@ pub(super) fn list(
     outbox: &Outbox,
     (prefix, after): (&str, Option<&str>),
     limit: usize,
-) -> (BTreeMap<Key, Row>, u64) {
+) -> (BTreeMap<Key, StoredRow>, u64) {
     let queued = outbox.keys(|key| key.starts_with(prefix) && after.is_none_or(|after| key > after));
     let (mut rows, revision) = replica.local(|state| {
         // Each queued write may delete a row, so one more row is read for each.
         let items = state
             .scan(&Span::page(prefix, after))
             .take(limit + 1 + queued.len());
-        let rows: BTreeMap<Key, Row> = items.map(|pair| (pair.key().clone(), rows::pair(pair))).collect();
+        let rows: BTreeMap<Key, StoredRow> =
+            items.map(|pair| (pair.key().clone(), rows::pair(pair))).collect();
         (rows, state.revision())
     });
     for key in queued {
@@ -39,12 +40,13 @@ pub(super) fn list(
         let key = Key::from(key);
         match item {
             Some(item) => {
+                let (row, value) = rows::item(&key, &item);
                 let row = Row {
                     remembered: is_queued,
                     revision: (!is_queued).then_some(item.revision),
-                    ..rows::item(&key, &item)
+                    ..row
                 };
-                rows.insert(key, row);
+                rows.insert(key, (row, value));
             }
             None => {
                 rows.remove(&key);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use kv_core::etcd::Span;
-use kv_core::{Compacted, Event, KvState};
+use kv_core::{Blob, Compacted, Event, KvState};
 use parking_lot::Mutex;
 use replication::Replica;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -123,12 +123,21 @@ impl EventSource {
                 state.show_previous_revisions(&mut events);
                 Ok::<_, Compacted>(events)
             };
-            let events = self.replica.local(copy)?;
+            let events = with_values(self.replica.local(copy)?).await;
             Ok(LoadedEvents { events, reserved })
         };
         batch.0.get_or_try_init(gather).await.ok()?;
         Some(batch)
     }
+}
+
+/// Loads the new values of events. The previous ones, of which one revision can have gigabytes, are read while they are sent.
+pub(super) async fn with_values(mut events: Vec<Event>) -> Vec<Event> {
+    Blob::load_all(Vec::from_iter(
+        events.iter_mut().filter_map(|event| event.value.as_mut()),
+    ))
+    .await;
+    events
 }
 
 fn of_revision(state: &KvState, revision: u64) -> Result<impl Iterator<Item = &Event>, Compacted> {

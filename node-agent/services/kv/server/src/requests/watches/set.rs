@@ -167,19 +167,20 @@ impl<T> WatchSet<T> {
         }
     }
 
-    /// Finds the next events that any watch wants. For a large revision this waits for memory. Send the events, then
+    /// Finds the next events that any watch wants. It may wait for memory and for the disk. Send the events, then
     /// call [`WatchSet::advance`].
     pub async fn scan(&mut self) -> WatchScan {
         self.applied.mark_unchanged();
         self.skip(self.subscription.take_quiet());
         let (mut scan, found) = self.search();
         match found {
+            // Report the compacted watches first, without waiting for memory or the disk. The next scan loads the events.
+            Some(_) if !scan.compacted.is_empty() => scan.next = 0,
             Some(SearchResult::Small { events, next }) => {
+                let events = batch::with_values(events).await;
                 scan.batch = (!events.is_empty()).then(|| EventBatch::new(events, None));
                 scan.next = next;
             }
-            // Report the compacted watches first, without waiting for memory. The next scan loads the large revision.
-            Some(SearchResult::Large(_)) if !scan.compacted.is_empty() => scan.next = 0,
             Some(SearchResult::Large(revision)) => {
                 scan.batch = Box::pin(self.source.large_revision(revision)).await;
                 scan.next = if scan.batch.is_some() { revision + 1 } else { 0 };

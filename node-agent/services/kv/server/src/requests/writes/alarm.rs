@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kv_core::{Alarm, AlarmKind, KvState};
+use kv_core::{Alarm, AlarmKind};
 use tokio::time::Instant;
 
 use super::Writes;
-use crate::requests::limits::quota_limit;
+use crate::requests::quota::Usage;
 
 /// The store counts as full when less than `1 / FULL_PART` of its quota is free. A margin is needed because writes that
 /// do not fit are refused, so the quota is rarely reached exactly.
@@ -22,10 +22,9 @@ const RAISED_HEALTH_PART: &str = "alarms";
 pub(super) type LastRefusal = Option<(Instant, u64)>;
 
 impl Writes {
-    pub(super) fn free_bytes(&self) -> u64 {
-        self.limits
-            .quota_bytes()
-            .saturating_sub(self.replica.local(KvState::used))
+    pub(super) fn usage(&self) -> Usage {
+        let quota = self.limits.quota();
+        self.replica.local(|state| quota.usage(state))
     }
 
     /// The raised alarms that this member has applied, and `NOSPACE` for this member if it is out of space.
@@ -41,8 +40,9 @@ impl Writes {
 
     /// Whether the store is full, or this member has refused a write within the last minute and no space was freed since.
     fn is_out_of_space(&self) -> bool {
-        let free = self.free_bytes();
-        free <= self.limits.quota_bytes() / FULL_PART
+        let usage = self.usage();
+        let free = usage.free();
+        free <= usage.limit / FULL_PART
             || self
                 .last_refusal
                 .borrow()
@@ -59,8 +59,7 @@ impl Writes {
         let health = self.replica.health();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let (quota, configured) = self.limits.quotas();
-            let limit = quota_limit(quota, configured);
+            let limit = self.usage().limit_name;
             match self.is_out_of_space() {
                 true => health.trouble(
                     HEALTH_PART,

@@ -1,0 +1,60 @@
+//! What the clones of a large blob share: its checksum, and where its bytes are.
+
+use std::fs::File;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// A blob of up to this size stays in memory, where its place would take a third as much.
+pub(super) const SMALL_BYTES_MAX: usize = 256;
+/// The memory of a [`Cell`], with the allocator's overhead.
+pub(super) const CELL_BYTES: usize = 80;
+/// This many bytes of the newest blobs stay in memory, and as many of a snapshot's. A small state thus needs no read, and
+/// can replace damaged files without a peer.
+pub(super) const CACHED_BYTES_MAX: usize = if cfg!(test) { 4 << 10 } else { 16 << 20 };
+
+/// A large blob.
+pub(super) struct Cell {
+    pub(super) len: u32,
+    pub(super) crc: u32,
+    pub(super) copies: Mutex<Copies>,
+}
+
+/// At least one of the two exists.
+pub(super) struct Copies {
+    pub(super) bytes: Option<Arc<[u8]>>,
+    pub(super) place: Option<Place>,
+}
+
+#[derive(Clone)]
+pub(super) struct Place {
+    pub(super) file: Arc<File>,
+    pub(super) offset: u64,
+}
+
+impl Cell {
+    /// `None` for bytes that stay in memory.
+    pub(super) fn of(bytes: &[u8], copies: impl FnOnce() -> Copies) -> Option<Arc<Self>> {
+        let len = u32::try_from(bytes.len())
+            .ok()
+            .filter(|_| bytes.len() > SMALL_BYTES_MAX)?;
+        Some(Arc::new(Self {
+            len,
+            crc: crc32c::crc32c(bytes),
+            copies: Mutex::new(copies()),
+        }))
+    }
+
+    /// Notes that the bytes are at `place`. They stay in memory too only if they fit into `cache_room`, which they then use.
+    pub(super) fn move_to(&self, place: Place, cache_room: &mut usize) {
+        let mut copies = self.copies.lock();
+        let former = copies.place.replace(place);
+        match cache_room.checked_sub(self.len as usize) {
+            Some(left) if copies.bytes.is_some() => *cache_room = left,
+            _ => copies.bytes = None,
+        }
+        drop(copies);
+        // Closing a large file that is unlinked takes long, and no reader must wait for that.
+        drop(former);
+    }
+}

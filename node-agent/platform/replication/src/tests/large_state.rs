@@ -1,0 +1,70 @@
+//! A member never holds a large state and that of a new snapshot at once.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use openraft::storage::RaftStateMachine as _;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use wal::Wal;
+
+use crate::raft::state_machine::{Applied, Machine as _, StateMachine};
+use crate::storage::snapshot::SnapshotFile;
+use crate::{LogTime, Repairs, RestoreError, State};
+
+static HAS_DROPPED: AtomicBool = AtomicBool::new(false);
+/// Gets a permit when a snapshot begins to load, which then takes until [`LOAD_ENDS`] is closed.
+static LOAD_BEGUN: Semaphore = Semaphore::const_new(0);
+static LOAD_ENDS: Semaphore = Semaphore::const_new(0);
+
+#[derive(Default)]
+struct Large {
+    is_loaded: bool,
+}
+
+impl Drop for Large {
+    fn drop(&mut self) {
+        HAS_DROPPED.store(true, Ordering::Relaxed);
+    }
+}
+
+impl State for Large {
+    type Command = ();
+    type Outcome = ();
+
+    fn apply(&mut self, _: LogTime, (): ()) {}
+
+    fn is_large(&self) -> bool {
+        true
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restore(_: &[u8]) -> Result<Self, RestoreError> {
+        LOAD_BEGUN.add_permits(1);
+        futures::executor::block_on(LOAD_ENDS.acquire()).unwrap_err();
+        Ok(Self { is_loaded: true })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_state_is_dropped_before_a_snapshot_loads_and_a_glance_does_not_wait_for_that() {
+    let (directory, applied) = (tempfile::tempdir().unwrap(), Applied::<Large>::new());
+    let (wal, _) = Wal::open(&directory.path().join("log"), wal::Options::default()).unwrap();
+    let file = SnapshotFile::new(directory.path());
+    let snapshot = file.write(&applied.view()).unwrap();
+    let repairs = Repairs::new(Default::default(), directory.path());
+    let mut machine = StateMachine::new(applied.clone(), (file, wal), Default::default(), repairs);
+    let mut installing = JoinSet::new();
+    installing.spawn(async move { machine.install_snapshot(&snapshot.meta.clone(), snapshot).await });
+    LOAD_BEGUN.acquire().await.unwrap().forget();
+    let meanwhile = (
+        HAS_DROPPED.load(Ordering::Relaxed),
+        applied.glance(|state| state.is_loaded),
+    );
+    LOAD_ENDS.close();
+    installing.join_next().await.unwrap().unwrap().unwrap();
+    assert_eq!(meanwhile, (true, None));
+    assert_eq!(applied.glance(|state| state.is_loaded), Some(true));
+}
