@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{info, warn};
 
 use crate::contract::eligibility::Rank;
 use crate::contract::group::NodeId;
 use crate::member::Member;
-use crate::membership::hold_down::{HOLD_DOWN_MAX, HoldDown, Pausing};
+use crate::membership::hold_down::{HOLD_DOWN_MAX, HoldDown, Office, Pausing};
 use crate::membership::transfer::{candidates, transfer};
 use crate::raft::running::Running;
 use crate::storage::progress::Stall;
@@ -40,18 +40,24 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
     let (mut role, mut network) = (running.raft.server_metrics(), OwnNetwork::default());
     let (mut timer, mut hold_down) = (HandoverTimer::default(), HoldDown::default());
     let (mut pausing, pauses) = (Pausing::default(), &running.delays.pauses);
+    let mut led = None;
     loop {
         // The clock is read after the role, so that it shows a pause that has changed the role.
-        let leads = role.borrow_and_update().state == ServerState::Leader;
+        let term = {
+            let role = role.borrow_and_update();
+            (role.state == ServerState::Leader).then_some(role.vote.leader_id.term)
+        };
         let now = Instant::now();
+        if std::mem::replace(&mut led, term) != term {
+            (timer, network) = Default::default();
+        }
         if hold_down.ends(now) {
             member.eligibility.hold_down(false);
             member.health.well(HEALTH_PART);
         }
-        if running.lease.is_valid() {
-            pausing.confirm(now);
-        }
-        let ceiling = pausing.ceiling(leads, pauses.last_end(now), pauses.recurring(now).is_some(), now);
+        let has_lease = running.lease.is_valid();
+        let office = term.map(|term| Office { term, has_lease });
+        let ceiling = pausing.ceiling(office, pauses.last_end(now), pauses.recurring(now).is_some(), now);
         member.eligibility.set_ceiling(ceiling);
         match ceiling {
             Rank::Unable => member.health.trouble(
@@ -60,8 +66,7 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
             ),
             _ => member.health.well(PAUSES_PART),
         }
-        if !leads {
-            (timer, network) = Default::default();
+        if office.is_none() {
             let next = match ceiling {
                 Rank::FIRST => hold_down.until().unwrap_or(now + HOLD_DOWN_MAX),
                 _ => now + SERVING_CHECK_INTERVAL,
@@ -101,7 +106,10 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
             }
             timer = HandoverTimer::default();
         }
-        sleep(interval).await;
+        // A deposed leader must report its new rank before its successor chooses the target of a transfer.
+        if let Ok(Err(_)) = timeout(interval, role.changed()).await {
+            return;
+        }
     }
 }
 

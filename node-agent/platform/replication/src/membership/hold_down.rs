@@ -51,24 +51,26 @@ impl HoldDown {
     }
 }
 
+/// The term that a member leads.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Office {
+    pub(super) term: u64,
+    pub(super) has_lease: bool,
+}
+
 /// What a member's own pauses mean for its rank. Unlike other faults of a leader, they stay visible when it follows. So it is
 /// unable only while they continue, and then merely comes last until it has not paused for a whole hold-down.
 #[derive(Debug, Default)]
 pub(super) struct Pausing {
     hold_down: HoldDown,
-    /// On a leader: when it last had a valid lease, or else when it was elected. A pause has ended its term if it has not
-    /// had a lease since, however long it takes to learn of its successor.
-    confirmed: Option<Instant>,
+    /// On a leader: its term, and when it last had a valid lease in it, or else when it was elected. A pause has ended that
+    /// term if no lease has followed, however late the member learns of it, and even if it leads again by then.
+    confirmed: Option<(u64, Instant)>,
     holds_back_since: Option<Instant>,
     has_given_up: bool,
 }
 
 impl Pausing {
-    /// Records that this leader has a valid lease.
-    pub(super) fn confirm(&mut self, now: Instant) {
-        self.confirmed = self.confirmed.map(|_| now);
-    }
-
     /// Records whether the other voters would be quicker without this leader.
     pub(super) fn sample(&mut self, holds_group_back: bool, now: Instant) {
         self.holds_back_since = holds_group_back.then(|| self.holds_back_since.unwrap_or(now));
@@ -80,7 +82,7 @@ impl Pausing {
     /// The best rank that the member may have now. `paused` is the end of its last pause.
     pub(super) fn ceiling(
         &mut self,
-        leads: bool,
+        office: Option<Office>,
         paused: Option<Instant>,
         keeps_pausing: bool,
         now: Instant,
@@ -89,20 +91,21 @@ impl Pausing {
             self.hold_down.extend(paused);
         }
         self.hold_down.ends(now);
-        if leads {
-            self.confirmed.get_or_insert(now);
-        } else if let Some(confirmed) = self.confirmed.take()
-            && (self.has_given_up || paused > Some(confirmed))
-        {
+        let term = office.map(|office| office.term);
+        let ended = self.confirmed.take_if(|(led, _)| Some(*led) != term);
+        if ended.is_some_and(|(_, confirmed)| self.has_given_up || paused > Some(confirmed)) {
             let steady_for = self.hold_down.begin(now);
             info!(
                 ?steady_for,
                 "this member has lost leadership by pausing, and its priority counts again once it runs steadily"
             );
         }
+        if let Some(office) = office.filter(|office| office.has_lease || self.confirmed.is_none()) {
+            self.confirmed = Some((office.term, now));
+        }
         self.has_given_up &= keeps_pausing;
-        self.holds_back_since.take_if(|_| !leads);
-        match (self.has_given_up, self.hold_down.lasts && !leads) {
+        self.holds_back_since.take_if(|_| ended.is_some());
+        match (self.has_given_up, self.hold_down.lasts && office.is_none()) {
             (true, _) => Rank::Unable,
             (false, true) => Rank::LAST,
             (false, false) => Rank::FIRST,
@@ -113,6 +116,10 @@ impl Pausing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const fn leading(term: u64, has_lease: bool) -> Option<Office> {
+        Some(Office { term, has_lease })
+    }
 
     #[test]
     fn hold_down_doubles_up_to_its_limit_and_is_forgotten() {
@@ -130,11 +137,12 @@ mod tests {
     fn terms_lost(period: u64) -> usize {
         let (start, mut pausing, mut leads) = (Instant::now(), Pausing::default(), true);
         let at = |second| start + Duration::from_secs(second);
-        pausing.ceiling(leads, None, false, start);
+        pausing.ceiling(leading(1, false), None, false, start);
         let losses = (1..=3600).filter(|second| {
             let loses = leads && (second - 1) % period == 0;
             let paused = Some(at(second - (second - 1) % period));
-            leads = pausing.ceiling(leads && !loses, paused, false, at(*second)) == Rank::FIRST;
+            let office = leading(1, true).filter(|_| leads && !loses);
+            leads = pausing.ceiling(office, paused, false, at(*second)) == Rank::FIRST;
             loses
         });
         losses.count()
@@ -149,12 +157,15 @@ mod tests {
     fn member_that_gave_up_is_unable_only_while_it_keeps_pausing() {
         let (start, mut pausing) = (Instant::now(), Pausing::default());
         pausing.sample(true, start);
-        assert_eq!(pausing.ceiling(true, Some(start), true, start), Rank::FIRST);
+        assert_eq!(
+            pausing.ceiling(leading(1, true), Some(start), true, start),
+            Rank::FIRST
+        );
         pausing.sample(true, start + GIVE_UP_AFTER);
         let ranks =
             [(2, true), (14, true), (16, false), (20, true), (32, false)].map(|(second, keeps_pausing)| {
                 pausing.ceiling(
-                    false,
+                    None,
                     Some(start),
                     keeps_pausing,
                     start + Duration::from_secs(second),
@@ -166,19 +177,28 @@ mod tests {
         );
     }
 
+    /// A member only samples its role. This tries every subset of the states that it passes between a pause and its next time
+    /// as a follower, at any pace.
     #[test]
-    fn former_leader_comes_last_only_if_it_had_no_lease_after_its_pause() {
-        for (has_lease_again, rank) in [(true, Rank::FIRST), (false, Rank::LAST)] {
-            for learns_after in [0, 1, 20].map(Duration::from_secs) {
+    fn former_leader_comes_last_exactly_if_a_pause_has_ended_its_term_whichever_states_it_sees() {
+        let later = [None, leading(3, false), leading(3, true)];
+        for has_lease_again in [false, true] {
+            for (seen, step) in (0..16).flat_map(|seen| [(seen, 0), (seen, 1), (seen, 5)]) {
                 let (start, mut pausing) = (Instant::now(), Pausing::default());
-                let resumed = start + Duration::from_secs(2);
-                pausing.ceiling(true, None, false, start);
-                if has_lease_again {
-                    pausing.confirm(resumed);
+                pausing.ceiling(leading(1, true), None, false, start);
+                let is_seen = |place: u32| seen >> place & 1 == 1;
+                let own = [(is_seen(3), false), (has_lease_again, true)].into_iter();
+                let own = own.filter_map(|(is_seen, has_lease)| is_seen.then_some(leading(1, has_lease)));
+                let later = (0..)
+                    .zip(later)
+                    .filter_map(|(place, state)| is_seen(place).then_some(state));
+                let (resumed, mut rank) = (start + Duration::from_secs(2), None);
+                for (number, office) in (0..).zip(own.chain(later).chain([None])) {
+                    let now = resumed + Duration::from_secs(number * step);
+                    rank = Some(pausing.ceiling(office, Some(resumed), false, now));
                 }
-                pausing.ceiling(true, Some(resumed), false, resumed);
-                let deposed = pausing.ceiling(false, Some(resumed), false, resumed + learns_after);
-                assert_eq!(deposed, rank, "after {learns_after:?}");
+                let expected = if has_lease_again { Rank::FIRST } else { Rank::LAST };
+                assert_eq!(rank, Some(expected), "{seen:04b}, every {step} s");
             }
         }
     }
