@@ -48,7 +48,7 @@ pub struct Event {
     /// The event's MVCC metadata; `None` if the event predates MVCC history. Edge caches do not receive this field, and
     /// snapshots store it in a separate section.
     #[serde(skip)]
-    pub trace: Option<Arc<Trace>>,
+    pub trace: Option<Trace>,
 }
 
 /// The MVCC metadata of an [`Event`].
@@ -60,8 +60,9 @@ pub struct Trace {
     pub version: u64,
     /// ID of the lease that the key is attached to; 0 for none.
     pub lease: u64,
-    /// The version that the event replaced; `None` if the key did not exist.
-    pub before: Option<Record>,
+    /// The version that the event replaced; `None` if the key did not exist. It is held apart, so that the event of a new
+    /// key is small and needs no allocation.
+    pub before: Option<Arc<Record>>,
 }
 
 /// The requested events or journal entries have been compacted or evicted.
@@ -183,7 +184,7 @@ impl History {
         (first..)
             .zip(self.events.iter())
             .filter_map(move |(number, event)| {
-                let trace = event.trace.as_deref()?;
+                let trace = event.trace.as_ref()?;
                 Some((
                     trace,
                     self.versions.get(&event.key)?.first_from(first) == Some(number),
@@ -201,8 +202,9 @@ impl History {
         while let Some(mut event) = plain.pop_oldest() {
             if plain.len() < count {
                 let previous = self.versions.get(&event.key);
-                event.trace =
-                    Some(next(previous.and_then(|numbers| self.events.get(numbers.last())))?.into());
+                event.trace = Some(next(
+                    previous.and_then(|numbers| self.events.get(numbers.last())),
+                )?);
             }
             self.append(event);
         }
@@ -363,7 +365,7 @@ impl Event {
 
     /// Bytes that the event counts against the limit of the history.
     fn cost(&self) -> u64 {
-        let before = |trace: &Arc<Trace>| {
+        let before = |trace: &Trace| {
             trace
                 .before
                 .as_ref()
@@ -390,17 +392,17 @@ impl KvState {
             let (revision, mut first_puts) = (events[0].revision, None);
             for Event { key, trace, .. } in events {
                 let is_repeated =
-                    |trace: &&mut Arc<Trace>| trace.before.as_ref().is_some_and(|it| it.modified == revision);
+                    |trace: &&mut Trace| trace.before.as_ref().is_some_and(|it| it.modified == revision);
                 if let Some(trace) = trace.as_mut().filter(is_repeated) {
                     let first_puts = first_puts.get_or_insert_with(|| self.replaced_by_puts(revision));
-                    Arc::make_mut(trace).before = first_puts.get(&*key).copied().flatten().cloned();
+                    trace.before = first_puts.get(&*key).copied().flatten().cloned();
                 }
             }
         }
     }
 
     /// What the first put of each key in a revision has replaced.
-    fn replaced_by_puts(&self, revision: u64) -> BTreeMap<&Key, Option<&Record>> {
+    fn replaced_by_puts(&self, revision: u64) -> BTreeMap<&Key, Option<&Arc<Record>>> {
         let (events, mut replaced) = (self.history.events.since(revision), BTreeMap::new());
         for event in events.take_while(|event| event.revision == revision) {
             if let (Some(_), Some(trace)) = (&event.value, &event.trace) {
@@ -447,12 +449,12 @@ impl KvState {
             revision,
             key,
             value,
-            trace: Some(Arc::new(Trace {
+            trace: Some(Trace {
                 created: record.created,
                 version: record.version,
                 lease: record.lease,
                 before: None,
-            })),
+            }),
         };
         let stored = self.find(&range).ok()?.pairs.into_iter();
         let stored = stored.map(|Pair { key, record }| event(key, Some(record.value.clone()), &record));

@@ -84,13 +84,13 @@ impl KvState {
             created: lineage.created,
             version: lineage.version,
             lease: self.leases.lease_of(&key),
-            before: previous.map(|previous| previous.into_record(previous_lease)),
+            before: previous.map(|previous| previous.into_record(previous_lease).into()),
         });
         self.history.push(Event {
             revision,
             key,
             value: Some(value),
-            trace: trace.map(Into::into),
+            trace,
         });
         revision
     }
@@ -104,7 +104,7 @@ impl KvState {
             created: 0,
             version: 0,
             lease: 0,
-            before: Some(item.into_record(self.leases.lease_of(&key))),
+            before: Some(item.into_record(self.leases.lease_of(&key)).into()),
         });
         self.leases.unbind(&key);
         let revision = self.next_revision();
@@ -112,7 +112,7 @@ impl KvState {
             revision,
             key,
             value: None,
-            trace: trace.map(Into::into),
+            trace,
         });
         Some(revision)
     }

@@ -65,6 +65,6 @@ impl<'a> Undo<'a> {
     pub(crate) fn take(&mut self) -> Option<Option<&'a Record>> {
         // The first event of a key after the revision has replaced what the key was then.
         let first = self.keys.next()?.1.first_from(self.from)?;
-        Some(self.history.events.get(first)?.trace.as_ref()?.before.as_ref())
+        Some(self.history.events.get(first)?.trace.as_ref()?.before.as_deref())
     }
 }

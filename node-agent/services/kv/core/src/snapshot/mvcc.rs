@@ -5,6 +5,8 @@
 //!
 //! The replaced version is stored only for a key's first event. For later events it is rebuilt from the preceding one.
 
+use std::sync::Arc;
+
 use replication::RestoreError;
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +20,7 @@ struct StoredTrace {
     created: u64,
     version: u64,
     lease: u64,
-    before: Option<Record>,
+    before: Option<Arc<Record>>,
 }
 
 /// `None` if MVCC history is disabled.
@@ -51,7 +53,7 @@ pub(super) fn read(from: &mut Decoder<'_>, state: &mut KvState) -> Result<(), Re
             created: stored.created,
             version: stored.version,
             lease: stored.lease,
-            before: previous.map_or(stored.before, record_after),
+            before: previous.map_or(stored.before, |event| record_after(event).map(Arc::new)),
         })
     })
 }

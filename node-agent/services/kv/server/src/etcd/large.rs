@@ -143,8 +143,11 @@ impl<'a> EventRef<'a> {
     /// Borrows a store event for encoding. Returns `None` for an event from before the MVCC history was enabled. Events
     /// from the revision `previous_from` on include the previous value.
     fn of(event: &'a Event, previous_from: u64) -> Option<Self> {
-        let trace = event.trace.as_deref()?;
-        let before = trace.before.as_ref().filter(|_| event.revision >= previous_from);
+        let trace = event.trace.as_ref()?;
+        let before = trace
+            .before
+            .as_deref()
+            .filter(|_| event.revision >= previous_from);
         Some(Self {
             kind: match event.value {
                 Some(_) => EventType::Put as u64,
