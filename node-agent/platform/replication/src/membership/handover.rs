@@ -58,14 +58,7 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
         let has_lease = running.lease.is_valid();
         let office = term.map(|term| Office { term, has_lease });
         let ceiling = pausing.ceiling(office, pauses.last_end(now), pauses.recurring(now).is_some(), now);
-        member.eligibility.set_ceiling(ceiling);
-        match ceiling {
-            Rank::Unable => member.health.trouble(
-                PAUSES_PART,
-                "this member keeps pausing, and has given up leadership: check its CPU and its memory",
-            ),
-            _ => member.health.well(PAUSES_PART),
-        }
+        set_ceiling(&member, ceiling);
         if office.is_none() {
             let next = match ceiling {
                 Rank::FIRST => hold_down.until().unwrap_or(now + HOLD_DOWN_MAX),
@@ -110,6 +103,18 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
         if let Ok(Err(_)) = timeout(interval, role.changed()).await {
             return;
         }
+    }
+}
+
+/// Limits the member's rank to what its pauses allow, and raises an alarm if they keep it from leading.
+fn set_ceiling(member: &Member, ceiling: Rank) {
+    member.eligibility.set_ceiling(ceiling);
+    match ceiling {
+        Rank::Unable => member.health.trouble(
+            PAUSES_PART,
+            "this member keeps pausing, and has given up leadership: check its CPU and its memory",
+        ),
+        _ => member.health.well(PAUSES_PART),
     }
 }
 
