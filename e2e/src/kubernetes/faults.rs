@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use super::{Cluster, Namespace};
+use super::{Cluster, DEADLINE, Namespace};
+use crate::clock::eventually_slowly;
 
 /// Deletes a pod with no grace period, so the API server removes it at once. The kubelet still sends SIGTERM a few
 /// tenths of a second before SIGKILL, which gives the process time to react. [`kill_processes`] gives it none.
@@ -90,6 +91,35 @@ impl Drop for CutNode<'_> {
     fn drop(&mut self) {
         if let Err(error) = self.cluster.lab(&["heal", &self.node]) {
             eprintln!("{} stays cut off: {error:#}", self.node);
+        }
+    }
+}
+
+/// A node that is cut off, and whose kubelet is stopped. It registers again afterwards, even if it was deleted meanwhile.
+#[derive(Debug)]
+pub struct DownNode<'a> {
+    cluster: &'a Cluster,
+    node: String,
+    cut: Option<CutNode<'a>>,
+}
+
+impl<'a> DownNode<'a> {
+    /// Takes the node down.
+    pub fn take(cluster: &'a Cluster, node: &str) -> anyhow::Result<Self> {
+        cluster.lab(&["stop", &format!("{node}-kubelet")])?;
+        let (cut, node) = (Some(CutNode::cut(cluster, node)?), node.to_owned());
+        Ok(Self { cluster, node, cut })
+    }
+}
+
+impl Drop for DownNode<'_> {
+    fn drop(&mut self) {
+        let (cluster, node) = (self.cluster, &self.node);
+        self.cut = None;
+        let is_ready = || cluster.kubectl(&["wait", "node", node, "--for=condition=Ready"]);
+        let started = cluster.lab(&["start", &format!("{node}-kubelet")]);
+        if let Err(error) = started.and_then(|_| eventually_slowly("the node is back", DEADLINE, is_ready)) {
+            eprintln!("{node} stays down: {error:#}");
         }
     }
 }

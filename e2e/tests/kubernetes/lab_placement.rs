@@ -1,12 +1,16 @@
-//! Drains, nodes and zones: no eviction takes a quorum, and members that share a node move apart.
+//! Drains, nodes and zones: no eviction takes a quorum, members that share a node move apart, and a cache outlasts its node.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
+use e2e::clock::DEADLINE as SOON;
 use e2e::eventually;
-use e2e::kubernetes::faults::{CordonedNode, CutPod};
-use e2e::kubernetes::{ClientPod, Cluster, ClusterTest, DEADLINE, KvCluster, Namespace, Operator, manifest};
+use e2e::kubernetes::faults::{CordonedNode, CutPod, DownNode, kill_pod};
+use e2e::kubernetes::{
+    ClientPod, Cluster, ClusterTest, DEADLINE, KvCluster, Namespace, Operator, TftpCluster, manifest,
+};
+use jiff::Timestamp;
 use serde_json::json;
 
 const PODS: [&str; 3] = ["settings-0", "settings-1", "settings-2"];
@@ -72,6 +76,62 @@ fn members_on_one_node_are_reported_and_move_apart() -> anyhow::Result<()> {
         let nodes = BTreeSet::from(PODS.map(|pod| settings.node_of(pod).unwrap()));
         assert_eq!(nodes.len(), 3, "{nodes:?}");
         assert_eq!(client.key("settings", "colour", None)?, "red");
+        Ok(())
+    })
+}
+
+#[test]
+fn boot_servers_cache_keeps_its_volume_until_its_node_is_deleted() -> anyhow::Result<()> {
+    const POD: &str = "offices-cache-harbour-0";
+    ClusterTest::exclusive("cache-node").run(|space, _operator| {
+        let (cluster, nodes) = (space.cluster(), space.cluster().nodes()?);
+        let at_harbour = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": nodes[1..]});
+        let terms = json!({"nodeSelectorTerms": [{"matchExpressions": [at_harbour]}]});
+        let affinity = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}});
+        let spec = json!({
+            "replicas": 1, "scheduling": {"nodeSelector": {"kubernetes.io/hostname": nodes[0]}},
+            "caches": [{"name": "harbour", "scheduling": {"affinity": affinity}}],
+        });
+        let offices = TftpCluster::apply(space, "offices", &manifest("TftpCluster", "offices", &spec))?;
+        offices.put("image", b"kernel")?;
+        let client = ClientPod::start(space, "client", Some(&nodes[0]))?;
+        let fetch = || client.fetch("tftp://offices-cache-harbour/image", b"kernel", SOON);
+        eventually("the file at the cache", DEADLINE, fetch)?;
+        let claim = || {
+            let found = space.get("persistentvolumeclaim", &format!("data-{POD}"))?;
+            anyhow::Ok(["uid", "deletionTimestamp"].map(|field| found["metadata"][field].clone()))
+        };
+        let (first, node) = (claim()?, offices.node_of(POD)?);
+
+        let _down = DownNode::take(cluster, &node)?;
+        cluster.kubectl(&[
+            "wait",
+            "node",
+            &node,
+            "--for=condition=Ready=Unknown",
+            "--timeout=180s",
+        ])?;
+        kill_pod(space, POD)?;
+        eventually("the next pod has waited for a while", DEADLINE, || {
+            let pod = space.get("pod", POD)?;
+            let created: Timestamp = pod["metadata"]["creationTimestamp"].as_str().unwrap().parse()?;
+            let waits_for = created.duration_until(Timestamp::now());
+            ensure!(
+                pod["spec"]["nodeName"].is_null() && waits_for.as_secs() > 2,
+                "{pod}"
+            );
+            Ok(())
+        })?;
+        // When the operator has seen the second change, it has wholly acted on the first.
+        for seconds in [2, 1] {
+            offices.change(&json!({"replaceLostAfterSeconds": seconds}))?;
+            offices.await_ready()?;
+        }
+        assert_eq!(claim()?, first);
+
+        cluster.kubectl(&["delete", "node", &node])?;
+        eventually("the file at the cache again", DEADLINE, fetch)?;
+        assert_ne!(claim()?, first);
         Ok(())
     })
 }

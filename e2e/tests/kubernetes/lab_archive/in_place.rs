@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use e2e::clock::{eventually_slowly, now};
 use e2e::data::{MIB, random_bytes};
-use e2e::kubernetes::faults::CutNode;
+use e2e::kubernetes::faults::{CutNode, DownNode};
 use e2e::kubernetes::{ClusterTest, DEADLINE, KvCluster, LoadBalancer, Namespace, Operator, manifest};
 use e2e::{curl, process};
 use jiff::Timestamp;
@@ -337,20 +337,11 @@ fn members_node(store: &KvCluster<'_>) -> anyhow::Result<String> {
 /// Deletes a member's node, with its local volume.
 fn lose_node(site: &Site<'_>, store: &KvCluster<'_>) -> anyhow::Result<()> {
     let (cluster, node) = (site.space.cluster(), members_node(store)?);
-    // A kubelet registers its node only when it starts.
-    let kubelet = format!("{node}-kubelet");
-    cluster.lab(&["stop", &kubelet])?;
-    let cut = CutNode::cut(cluster, &node)?;
+    let _down = DownNode::take(cluster, &node)?;
     cluster.kubectl(&["delete", "node", &node])?;
-    let replaced = site.await_replacement(|claim| {
+    site.await_replacement(|claim| {
         claim["metadata"]["annotations"]["volume.kubernetes.io/selected-node"] != *node
-    });
-    drop(cut);
-    cluster.lab(&["start", &kubelet])?;
-    eventually_slowly("the node is back", DEADLINE, || {
-        cluster.kubectl(&["wait", "node", &node, "--for=condition=Ready"])
-    })?;
-    replaced
+    })
 }
 
 /// The missing writes are one run, which begins at the `moment` and ends before the restore was `done`.
