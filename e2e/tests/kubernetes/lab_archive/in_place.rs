@@ -337,11 +337,14 @@ fn members_node(store: &KvCluster<'_>) -> anyhow::Result<String> {
 /// Deletes a member's node, with its local volume.
 fn lose_node(site: &Site<'_>, store: &KvCluster<'_>) -> anyhow::Result<()> {
     let (cluster, node) = (site.space.cluster(), members_node(store)?);
-    let _down = DownNode::take(cluster, &node)?;
+    let down = DownNode::take(cluster, &node)?;
     cluster.kubectl(&["delete", "node", &node])?;
     site.await_replacement(|claim| {
         claim["metadata"]["annotations"]["volume.kubernetes.io/selected-node"] != *node
-    })
+    })?;
+    drop(down);
+    cluster.kubectl(&["wait", "node", &node, "--for=condition=Ready"])?;
+    Ok(())
 }
 
 /// The missing writes are one run, which begins at the `moment` and ends before the restore was `done`.
