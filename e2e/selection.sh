@@ -33,17 +33,20 @@ campaigns=$(named adc_churn:: continuous_backup::{moments,idle,outage,drill::ori
 foreign_suites=$(named kv_etcd::{api_server,etcdctl_checks_the_performance} kv_etcd_random::ten_thousand kv_patroni::)
 emulated_boots=$(named boot::{a_machine,a_script,one_command} boot_networks::firmware:: boot_records::firmware firmware:: \
     last_machine:: machines::{grub,uefi})
-# Most of these take over 20 s.
-slow_e2e=$(named adc_bots::ncdc adc_public_hub::real_clients adc_real_clients:: eligibility::preferred garbage::idle kv_memory:: kv_large_values::{damaged,values_beyond} \
-    membership_under_load:: pause::group tftp_http::download_resumes tftp_leader_loss:: tftp_planned_transfer:: \
-    sound_quorum::{late,file_on} kv_caches::{large,cache_that_only} continuous_backup::writes_while \
-    group_config::{stalls::former,closed::oracles} tftp_upload::stock_clients_upload_and_replace pause::paused_follower \
-    machines::virtual_ip_fails full_disk::{group_whose,store_on} ansible::playbook adc_hub::probes_cost \
-    stored_config::files_with_seeds tftp_http::{each_reader,phones_that})
-# The gate has these although they are slow: a failover under firmware, TFTP clients and ADC clients.
-failovers=$(named firmware::ipxe_boots tftp_leader_loss::leader_killed_half_way \
-    adc_real_clients::clients_continue_when_the_leader)
-gate_e2e="not ($long_e2e | $campaigns | $foreign_suites | $emulated_boots | $slow_e2e) | $failovers"
+# Most of these take over 15 s on the debug agent.
+slow_e2e=$(named adc_bots::ncdc adc_hub::probes_cost adc_public_hub::real_clients adc_real_clients:: ansible::playbook caches:: \
+    chart::each_alert continuous_backup::{boot_server,writes_while} dead_clients:: disaster_recovery::old_majority \
+    eligibility::preferred full_disk:: garbage::idle group_config::{caches,closed::oracles,effects,probes,restore,stalls} \
+    kv_caches::{large,cache_that_only} kv_large_values::{damaged,values_beyond} kv_memory:: machines:: membership_under_load:: \
+    pause::{group,paused_follower} rotation:: sound_quorum:: stored_config::files_with_seeds \
+    stored_data::{boot_profiles,encrypted_archives,etcd_users,hub_certificate} stranger::stranger_gets_no_{upload,topic} \
+    tftp_http::{download_resumes,each_reader,phones_that} tftp_ipv6::downloads_over tftp_jinja::generated tftp_leader_loss:: \
+    tftp_phones::sheet_of tftp_planned_transfer:: tftp_trash:: tftp_upload::stock_clients_upload_and_replace)
+# The gate has these although they are slow: a failover under firmware, TFTP clients and ADC clients, and one test of each
+# feature whose other tests are all slow.
+samples=$(named firmware::ipxe_boots tftp_leader_loss::leader_killed_half_way_without adc_real_clients::clients_continue_when_the_leader \
+    caches::cache_serves_while machines::same_command rotation::start_with sound_quorum::restarted_members full_disk::store_whose)
+gate_e2e="not ($long_e2e | $campaigns | $foreign_suites | $emulated_boots | $slow_e2e) | $samples"
 
-gate_kubernetes=$(named adoption:: backup::restored_hub boot_resources::device kv:: lab_control_plane:: leader_slice:: live_config:: \
-    oversight::resource refusals::second_resource resources:: tftp::{download,phones,sample} volumes::)
+# A failover of a store and of a boot server, a restored hub, and what only a real API server can check.
+gate_kubernetes=$(named backup::restored_hub kv::sample leader_slice:: refusals::second_resource resources::samples tftp::download volumes::)
