@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Answer, Events, Group, connect, eventually, exchange};
+use crate::support::{Answer, Events, Group, connect, eventually, exchange, patient};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_member_takes_any_request() {
@@ -62,12 +62,13 @@ async fn request_retried_at_any_member_is_applied_once_even_after_a_failover() {
         group.ask(number, "GET", &outcome, "").await.json["outcome"],
         "done"
     );
-    let cancel = format!("/v1/cancel?session={session}&seq=3");
+    // A cancelled write is reported as a timeout, which `ask` would retry if the path named no limit.
+    let cancel = patient(&format!("/v1/cancel?session={session}&seq=3"));
     assert_eq!(
         group.ask(number, "POST", &cancel, "").await.json["outcome"],
         "cancelled"
     );
-    let third = format!("/v1/kv/k?session={session}&seq=3");
+    let third = patient(&format!("/v1/kv/k?session={session}&seq=3"));
     let never = group.ask(number, "PUT", &third, "3").await;
     assert_eq!(never.json["unknown"], json!(null));
     assert_eq!((never.status, never.timeout()), (504, true));

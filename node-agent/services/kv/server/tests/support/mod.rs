@@ -465,9 +465,10 @@ async fn patiently<F: Future<Output = Answer>>(path: &str, send: impl Fn(String)
     let (sent, began) = (patient(path), tokio::time::Instant::now());
     loop {
         let answer = send(sent.clone()).await;
-        if sent == path || answer.json["timeout"] != true || began.elapsed() > PATIENCE {
+        if sent == path || answer.json["timeout"] != true {
             return answer;
         }
+        assert!(began.elapsed() < PATIENCE, "{path} always times out: {answer:?}");
     }
 }
 
