@@ -32,3 +32,7 @@ pub use epoch::LeaderEpoch;
 
 /// Scheme of the request header that carries the group's token: `Authorization: Bearer <token>`.
 pub const AUTHORIZATION_SCHEME: &str = "Bearer";
+
+/// Annotation of a volume claim whose member the operator replaces. The claim has a former class or size, or is on a node
+/// that members share, or `kubectl quorate replace` has marked it.
+pub const OUTDATED_ANNOTATION: &str = "quorate.dev/outdated";

@@ -34,9 +34,6 @@ pub(crate) const INITIALIZATION_ANNOTATION: &str = "quorate.dev/initialization";
 /// Annotation of the same Secret: the group's [`VolumeSet`](crate::plan::restore::VolumeSet). One write thus changes both.
 pub(crate) const VOLUMES_ANNOTATION: &str = "quorate.dev/volumes";
 
-/// Annotation of a volume claim with a former class or size, or on a node that members share. Its member is replaced.
-pub(crate) const OUTDATED_ANNOTATION: &str = "quorate.dev/outdated";
-
 /// Annotation of a pod: when the client ports' certificate last changed. The kubelet renews a changed pod's files at once.
 pub(crate) const REISSUED_ANNOTATION: &str = "quorate.dev/certificate-issued-at";
 

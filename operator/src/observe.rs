@@ -19,8 +19,7 @@ use crate::ip_family::IpFamily;
 use crate::members::{AdminEndpoint, Members};
 use crate::names::{
     CONFIG_ANNOTATION, FLEET_ANNOTATION, GENERATION_ANNOTATION, GROUP_ANNOTATION, INITIALIZATION_ANNOTATION,
-    OUTDATED_ANNOTATION, PEER_TLS_VOLUME, PODS_CERTIFICATES_ANNOTATION, TEMPLATES_ANNOTATION, TOKEN_KEY,
-    VOLUMES_ANNOTATION,
+    PEER_TLS_VOLUME, PODS_CERTIFICATES_ANNOTATION, TEMPLATES_ANNOTATION, TOKEN_KEY, VOLUMES_ANNOTATION,
 };
 use crate::ownership::{is_of_group, is_orphan_of, is_owned};
 use crate::plan::fleet::{Mark, Slot};
@@ -378,7 +377,9 @@ pub(crate) fn volume(claim: &core::PersistentVolumeClaim) -> Volume {
             .and_then(|spec| spec.storage_class_name.clone()),
         requested: requested(claim).and_then(|size| size.bytes()),
         capacity: capacity.and_then(|size| Quantity(size.0.clone()).bytes()),
-        is_outdated: claim.annotations().contains_key(OUTDATED_ANNOTATION),
+        is_outdated: claim
+            .annotations()
+            .contains_key(operator_api::OUTDATED_ANNOTATION),
         is_deleted: claim.metadata.deletion_timestamp.is_some(),
         group_id: claim.annotations().get(GROUP_ANNOTATION).cloned(),
     }

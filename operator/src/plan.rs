@@ -79,7 +79,7 @@ pub(crate) struct Volume {
     /// The bytes that the claim requests, and those that it has once it is bound.
     pub requested: Option<u64>,
     pub capacity: Option<u64>,
-    /// See [`OUTDATED_ANNOTATION`](crate::names::OUTDATED_ANNOTATION).
+    /// See [`OUTDATED_ANNOTATION`](operator_api::OUTDATED_ANNOTATION).
     pub is_outdated: bool,
     pub is_deleted: bool,
     /// The group whose data it holds, once its member has joined.

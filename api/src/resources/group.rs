@@ -52,8 +52,8 @@ pub struct CommonSpec {
     /// Where members keep their log, snapshots and files.
     #[serde(default)]
     pub storage: StorageSpec,
-    /// Seconds after which the operator replaces a member whose node or volume is gone, 0 to 604800. 0 leaves that to you.
-    /// Default: 1800.
+    /// Seconds after which the operator replaces a member whose node or volume is gone, and a boot server's edge cache whose
+    /// node is deleted, 0 to 604800. 0 leaves that to you. Default: 1800.
     #[serde(default = "default_replace_lost_after_seconds")]
     #[schemars(range(min = 0, max = 604_800))]
     pub replace_lost_after_seconds: i32,

@@ -81,6 +81,32 @@ fn store_survives_two_lost_volumes_and_then_a_lost_node() -> anyhow::Result<()> 
     })
 }
 
+#[test]
+fn only_member_is_replaced_on_request_and_keeps_its_data() -> anyhow::Result<()> {
+    ClusterTest::shared("replace").run(|space, _operator| {
+        let store = KvCluster::apply(space, "s", &STORE.replace("access", "replicas: 1, access"))?;
+        let client = ClientPod::start(space, "client", None)?;
+        client.key("s", "colour", Some("red"))?;
+        let claim = |name| space.get("persistentvolumeclaim", name);
+        let former = claim("data-s-0")?;
+        for _ in 0..2 {
+            let (is_done, said) = quorate(space, &["replace", "s", "s-0"]);
+            assert!(
+                is_done && said.contains("until a successor has caught up"),
+                "{said}"
+            );
+        }
+        eventually("a new volume, and the successor's end", 3 * DEADLINE, || {
+            ensure!(claim("data-s-0")?["metadata"]["uid"] != former["metadata"]["uid"]);
+            ensure!(claim("data-s-1").is_err(), "the successor has its volume");
+            Ok(())
+        })?;
+        store.await_settled()?;
+        assert_eq!(client.key("s", "colour", None)?, "red");
+        Ok(())
+    })
+}
+
 /// Leaves a member as the deletion of its node does, without disturbing other tests: its claim is bound to a local volume
 /// of a node that does not exist, so its pod stays pending.
 fn lose_node(space: &Namespace<'_>, pod: &str) {

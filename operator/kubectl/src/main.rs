@@ -11,6 +11,7 @@ mod inspect;
 mod logs;
 mod port_forward;
 mod recover;
+mod replace;
 mod restore;
 mod retry;
 mod rotate_token;
@@ -107,13 +108,8 @@ enum Command {
     Restore(restore::Args),
     /// Disaster recovery: create a new group from a surviving member of a group that has lost its quorum.
     Recover(recover::Args),
-    /// Replace a member whose node is gone: remove it from the group, and delete its pod and its volume.
-    Replace {
-        /// Name of the resource.
-        name: String,
-        /// The member's pod.
-        pod: String,
-    },
+    /// Replace a member, and delete its volume. One that works stays until a successor has caught up.
+    Replace(replace::Args),
     /// Print the logs of all members, each line prefixed with its pod's name.
     Logs(logs::Args),
     /// Check the cluster and its groups for problems, and suggest fixes.
@@ -185,7 +181,9 @@ async fn main() -> anyhow::Result<ExitCode> {
         Command::Recover(args) => {
             print(&recover::recover(&client, &select(vec![args.name.clone()]), &args).await?);
         }
-        Command::Replace { name, pod } => print(&recover::replace(&client, &select(vec![name]), &pod).await?),
+        Command::Replace(args) => {
+            print(&replace::replace(&client, &select(vec![args.name.clone()]), &args).await?)
+        }
         Command::Agent(words) => {
             let (name, command) = words.split_first().context("a group's name is missing")?;
             return agent::run(

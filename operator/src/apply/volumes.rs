@@ -8,10 +8,11 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions, PropagationPolicy};
 use kube::{Client, ResourceExt as _};
+use operator_api::OUTDATED_ANNOTATION;
 use serde_json::{Value, json};
 
 use super::{Apply, is_gone};
-use crate::names::{MANAGER, OUTDATED_ANNOTATION};
+use crate::names::MANAGER;
 use crate::observe;
 use crate::plan::StatefulSet;
 use crate::plan::volumes::{Fate, fate};

@@ -118,7 +118,7 @@ fn is_outdated(observed: &Observed, name: &str) -> bool {
 fn reason(observed: &Observed, name: &str) -> &'static str {
     match is_lost(observed, name) {
         true => "its node or its volume is gone",
-        false => "its volume has the wrong class, size or node",
+        false => "its volume has the wrong class, size or node, or an administrator asked for another",
     }
 }
 

@@ -995,7 +995,7 @@ spec:
                 type: string
               replaceLostAfterSeconds:
                 default: 1800
-                description: 'Seconds after which the operator replaces a member whose node or volume is gone, 0 to 604800. 0 leaves that to you. Default: 1800.'
+                description: 'Seconds after which the operator replaces a member whose node or volume is gone, and a boot server''s edge cache whose node is deleted, 0 to 604800. 0 leaves that to you. Default: 1800.'
                 format: int32
                 maximum: 604800
                 minimum: 0
