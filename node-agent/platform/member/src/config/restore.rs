@@ -147,7 +147,8 @@ pub(super) fn restore(
         expect_stated_access(&present, own)?;
     }
     expect_free_addresses(kept.as_ref(), own, holder)?;
-    if kept.is_none() && history.newest().is_some() {
+    // A pod's configuration is never restored: its resource owns it, and is current.
+    if kept.is_none() && history.newest().is_some() && own.deployment() != Deployment::Pod {
         warn!(
             "the backup's configuration is not restored: check the new group's tokens and users for revoked ones"
         );
