@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 pub(super) const SMALL_BYTES_MAX: usize = 256;
 /// The memory of a [`Cell`], with the allocator's overhead.
 pub(super) const CELL_BYTES: usize = 80;
-/// This many bytes of the newest blobs stay in memory, and as many of a snapshot's. A small state thus needs no read, and
-/// can replace damaged files without a peer.
+/// This many bytes of the newest blobs stay in memory, and so do those of a snapshot that has no more. A small state thus
+/// needs no read, and can replace damaged files without a peer.
 pub(super) const CACHED_BYTES_MAX: usize = if cfg!(test) { 4 << 10 } else { 16 << 20 };
 
 /// A large blob.
@@ -45,14 +45,11 @@ impl Cell {
         }))
     }
 
-    /// Notes that the bytes are at `place`. They stay in memory too only if they fit into `cache_room`, which they then use.
-    pub(super) fn move_to(&self, place: Place, cache_room: &mut usize) {
+    /// Notes that the bytes are at `place`. They leave the memory unless they may `stay`.
+    pub(super) fn move_to(&self, place: Place, stay: bool) {
         let mut copies = self.copies.lock();
         let former = copies.place.replace(place);
-        match cache_room.checked_sub(self.len as usize) {
-            Some(left) if copies.bytes.is_some() => *cache_room = left,
-            _ => copies.bytes = None,
-        }
+        copies.bytes.take_if(|_| !stay);
         drop(copies);
         // Closing a large file that is unlinked takes long, and no reader must wait for that.
         drop(former);

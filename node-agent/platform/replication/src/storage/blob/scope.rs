@@ -23,7 +23,7 @@ thread_local! {
 enum Scope {
     None,
     Changing(Created),
-    Reading { file: Arc<File>, cache_room: usize },
+    Reading { file: Arc<File>, cache: Cache },
     Writing(Written),
 }
 
@@ -35,6 +35,26 @@ pub(crate) struct Created {
     pub(super) strings: Vec<Range<usize>>,
 }
 
+/// Keeps the blobs of a file in memory if all of them fit. A part would save few reads, and could not replace a damaged file.
+#[derive(Default)]
+struct Cache {
+    cells: Vec<Arc<Cell>>,
+    bytes: usize,
+}
+
+impl Cache {
+    /// Counts the next blob, and says whether it may stay in memory.
+    fn admits(&mut self, len: usize) -> bool {
+        self.bytes += len;
+        if self.bytes > CACHED_BYTES_MAX {
+            for cell in std::mem::take(&mut self.cells) {
+                cell.copies.lock().bytes = None;
+            }
+        }
+        self.bytes <= CACHED_BYTES_MAX
+    }
+}
+
 /// The large blobs in a file, with their offsets.
 #[derive(Default)]
 pub(crate) struct Written(Vec<(Arc<Cell>, u64)>);
@@ -42,10 +62,10 @@ pub(crate) struct Written(Vec<(Arc<Cell>, u64)>);
 impl Written {
     /// Makes `file` the place of these blobs, which releases their former files.
     pub(crate) fn move_to(self, file: &Arc<File>) {
-        let mut cache_room = CACHED_BYTES_MAX;
+        let bytes: usize = self.0.iter().map(|(cell, _)| cell.len as usize).sum();
         for (cell, offset) in self.0 {
             let file = file.clone();
-            cell.move_to(Place { file, offset }, &mut cache_room);
+            cell.move_to(Place { file, offset }, bytes <= CACHED_BYTES_MAX);
         }
     }
 }
@@ -80,8 +100,8 @@ pub(crate) fn reading<T>(
     read: impl FnOnce(&mut dyn Read) -> T,
 ) -> T {
     POSITION.set(offset);
-    let cache_room = CACHED_BYTES_MAX;
-    within(Scope::Reading { file, cache_room }, || read(&mut Counted(from))).0
+    let cache = Cache::default();
+    within(Scope::Reading { file, cache }, || read(&mut Counted(from))).0
 }
 
 /// Collects the blobs that `write` encodes into a [`Counted`], which must get all bytes of a new file.
@@ -113,19 +133,20 @@ pub(super) fn created(bytes: &Arc<[u8]>) -> Option<Arc<Cell>> {
 /// The cell of a blob that has just been read from a file; `None` if it stays in memory, or no file is being read.
 pub(super) fn decoded(bytes: &[u8]) -> Option<Arc<Cell>> {
     SCOPE.with_borrow_mut(|scope| {
-        let Scope::Reading { file, cache_room } = scope else {
+        let Scope::Reading { file, cache } = scope else {
             return None;
         };
-        Cell::of(bytes, || {
-            let left = cache_room
-                .checked_sub(bytes.len())
-                .inspect(|left| *cache_room = *left);
+        let cell = Cell::of(bytes, || {
             let (file, offset) = (file.clone(), POSITION.get() - bytes.len() as u64);
             Copies {
-                bytes: left.map(|_| bytes.into()),
+                bytes: cache.admits(bytes.len()).then(|| bytes.into()),
                 place: Some(Place { file, offset }),
             }
-        })
+        })?;
+        if cache.bytes <= CACHED_BYTES_MAX {
+            cache.cells.push(cell.clone());
+        }
+        Some(cell)
     })
 }
 

@@ -42,7 +42,7 @@ impl Spill {
                 self.cache_room = left;
             } else if !self.has_failed {
                 match self.append(&bytes) {
-                    Ok(place) => cell.move_to(place, &mut 0),
+                    Ok(place) => cell.move_to(place, false),
                     Err(error) => {
                         self.has_failed = true;
                         self.warn(&error);

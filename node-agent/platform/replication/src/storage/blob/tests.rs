@@ -134,6 +134,18 @@ fn blobs_keep_their_bytes_through_evictions_snapshots_and_restarts() {
 }
 
 #[test]
+fn blobs_of_a_snapshot_stay_in_memory_only_if_all_of_them_fit() {
+    let mut store = Store::new();
+    for (key, cached) in [(1, CACHED_BYTES_MAX / 2), (2, CACHED_BYTES_MAX), (3, 0)] {
+        store.put(&[(key, vec![key; CACHED_BYTES_MAX / 2].into())]);
+        store.compact();
+        assert_eq!(store.cached_bytes(), cached);
+        store.restart();
+        assert_eq!(store.cached_bytes(), cached);
+    }
+}
+
+#[test]
 fn flipped_byte_of_a_blob_fails_its_read() {
     let mut store = Store::new();
     store.put(&[(1, vec![1; 2 * CACHED_BYTES_MAX].into())]);
