@@ -100,7 +100,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let missing = recovery::missing_files_advice(&client.holdings().await?);
     tell(&format!(
-        "{name} leads the new group {group}, with all its intact data from the group {}.\n\
+        "{name} leads the new group {group}, with all that it could load of the group {}.\n\
          The other machines join it when their agents run; `quorate-agent status` shows them.\n{missing}",
         outage.group_id
     ))?;

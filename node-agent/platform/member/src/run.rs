@@ -275,7 +275,7 @@ impl Member {
             End::Failed(reason) => {
                 tracing::error!(member = config.name, reason, "the member has failed and exits");
                 self.phase.send_replace(Phase::Failed(reason));
-                ExitCode::from(EXIT_FAILED)
+                ExitCode::from(replication::EXIT_FAILED)
             }
         }
     }
@@ -533,9 +533,6 @@ fn stdin_end() -> oneshot::Receiver<()> {
     });
     receiver
 }
-
-/// `EX_SOFTWARE` of sysexits.h: the member failed, and its log says why.
-const EXIT_FAILED: u8 = 70;
 
 /// How long a new pod waits for the previous pod's process to release the data directory's lock. The pod's startup
 /// probe waits longer.

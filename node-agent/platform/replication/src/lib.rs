@@ -51,7 +51,7 @@ pub use contract::options::{PeerTls, Seeds, Timing};
 pub use contract::recoverable::{CarryOver, Credentials, FileContent, Recoverable, StateChange};
 pub use contract::repairs::{Repaired, Repairs};
 pub use contract::rules::{NoRules, RulesInForce};
-pub use contract::shutdown::Shutdown;
+pub use contract::shutdown::{EXIT_FAILED, Shutdown};
 pub use contract::state::{Frozen, Garbage, LogTime, RestoreError, State};
 pub use contract::summary::EntrySummary;
 pub use member::options::NodeOptions;

@@ -6,8 +6,6 @@ use std::process::{Command, ExitCode};
 use operator_api::MemberConfig;
 use operator_api::config::Deployment;
 
-use super::EXIT_FAILED;
-
 /// Re-executes this process with the same arguments, so that disaster recovery needs no service manager. Where that is
 /// not possible, returns an exit code that makes the supervisor restart the member.
 pub(super) fn restart(config: &MemberConfig, reason: &str) -> ExitCode {
@@ -27,5 +25,5 @@ pub(super) fn restart(config: &MemberConfig, reason: &str) -> ExitCode {
         tracing::error!(member = config.name, %error, "the member's process cannot restart itself: start \
             the agent again");
     }
-    ExitCode::from(EXIT_FAILED)
+    ExitCode::from(replication::EXIT_FAILED)
 }

@@ -29,3 +29,6 @@ impl Shutdown {
         self.0.is_cancelled()
     }
 }
+
+/// The exit status of a member that has failed, and whose log says why: `EX_SOFTWARE` of sysexits.h.
+pub const EXIT_FAILED: u8 = 70;

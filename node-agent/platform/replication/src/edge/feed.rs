@@ -43,7 +43,7 @@ impl Feed {
             self.state.lock().outage.get_or_insert_with(|| {
                 warn!(
                     feed = self.what,
-                    why, "the upstream group is unreachable; serving cached data"
+                    why, "the upstream group is unreachable; this edge cache serves only what it has"
                 );
                 (Instant::now(), why)
             });

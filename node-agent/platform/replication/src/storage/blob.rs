@@ -21,7 +21,9 @@ mod tests;
 use std::cmp::Ordering;
 use std::fmt;
 use std::io::{self, IoSliceMut};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustix::io::{ReadWriteFlags, preadv2};
@@ -86,8 +88,21 @@ impl Blob {
     #[must_use]
     pub fn read(&self) -> Arc<[u8]> {
         self.read_checked().unwrap_or_else(|error| {
-            end_process(&format!("a stored value cannot be read from the disk: {error}"))
+            let file = self.path().unwrap_or_else(|| "the disk".into());
+            end_process(&format!(
+                "a stored value cannot be read from {}: {error}",
+                file.display()
+            ))
         })
+    }
+
+    /// The present name of the file that has the bytes. Files are renamed while they are open, so only the kernel knows it.
+    fn path(&self) -> Option<PathBuf> {
+        let Form::Movable(cell) = &self.0 else {
+            return None;
+        };
+        let file = cell.copies.lock().place.clone()?.file;
+        std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
     }
 
     fn read_checked(&self) -> io::Result<Arc<[u8]>> {
@@ -190,7 +205,7 @@ pub(crate) fn end_process(reason: &str) -> ! {
         reason,
         "the state is incomplete, so the process exits; a member repairs itself at its next start"
     );
-    std::process::exit(1)
+    std::process::exit(crate::contract::shutdown::EXIT_FAILED.into())
 }
 
 impl Default for Blob {
