@@ -133,6 +133,26 @@ fn values_beyond_the_cache_are_replayed_from_an_archive_and_imported_from_a_snap
     ensure_same_bytes(listed.as_bytes(), all_values().as_bytes())
 }
 
+#[test]
+fn deleted_values_give_their_disk_space_back() -> anyhow::Result<()> {
+    let group = Setup::kv().members(1).local()?;
+    let snapshot = group.member_dir("kv-0").join("data/snapshot");
+    store(&group, KEYS)?;
+    eventually("a large snapshot", DEADLINE, || {
+        store(&group, 4)?;
+        ensure!(snapshot.metadata()?.len() > 40 * MIB as u64);
+        Ok(())
+    })?;
+    etcdctl(group.kv_port(), &["del", "--prefix", "k"])?;
+    let put = etcdctl(group.kv_port(), &["put", "a", "b", "--write-out=json"])?;
+    let revision = serde_json::from_str::<Value>(&put)?["header"]["revision"].to_string();
+    etcdctl(group.kv_port(), &["compact", &revision])?;
+    eventually("a small snapshot", DEADLINE, || {
+        ensure!(snapshot.metadata()?.len() < 17 * MIB as u64);
+        Ok(())
+    })
+}
+
 /// The files that values are read from.
 pub(crate) const FILES: [&str; 2] = ["snapshot", "log/"];
 

@@ -65,6 +65,12 @@ pub trait State: Default + Send + Sync + 'static {
         false
     }
 
+    /// An estimate of the snapshot's size in bytes, which is read after each command. When it has halved, the member takes a
+    /// snapshot, so that the disk space returns.
+    fn weight(&self) -> u64 {
+        0
+    }
+
     /// Serialises the whole state, starting with a format version. Equal states give equal bytes.
     fn snapshot(&self) -> Vec<u8>;
 

@@ -177,7 +177,7 @@ async fn scrub_log(member: &Member, running: &Running) -> io::Result<()> {
             Err(error) if is_damage(&error) => {
                 let damage = format!("log segment {sequence:016x}.wal: {error}");
                 warn!(damage, "the log is damaged; replacing its entries by a snapshot");
-                let compacted = timeout(COMPACTION_TIMEOUT, compact_away(running, sequence)).await;
+                let compacted = timeout(COMPACTION_TIMEOUT, compact_away(member, running, sequence)).await;
                 compacted.map_err(|_| io::Error::other(damage.clone()))??;
                 member.faults.repairs.record(Repaired::Log, &damage);
             }
@@ -188,7 +188,7 @@ async fn scrub_log(member: &Member, running: &Running) -> io::Result<()> {
 }
 
 /// Makes a segment obsolete: takes a snapshot that covers its entries, and purges them.
-async fn compact_away(running: &Running, sequence: u64) -> io::Result<()> {
+async fn compact_away(member: &Member, running: &Running, sequence: u64) -> io::Result<()> {
     let leave = |wal: &Wal, done| {
         wal.leave(sequence, done);
         Ok(())
@@ -196,7 +196,7 @@ async fn compact_away(running: &Running, sequence: u64) -> io::Result<()> {
     stored(&running.wal, leave).await?;
     let last = running.wal.last().map_or(0, |last| last.index);
     while running.wal.segments().contains(&sequence) {
-        let seen = running.seen(&running.raft.metrics().borrow_watched());
+        let seen = running.seen(&running.raft.metrics().borrow_watched(), member.applied.weight());
         let purged = running.wal.purged().map_or(0, |purged| purged.index);
         if seen.snapshot > purged {
             running

@@ -315,7 +315,7 @@ async fn watch_metrics(member: Arc<Member>, running: Running) {
             if roles.replace(current) != Some(current) {
                 member.roles_changed.send_replace(());
             }
-            running.seen(&metrics)
+            running.seen(&metrics, member.applied.weight())
         };
         let compaction = compaction.get_or_insert_with(|| {
             let found = running.wal.bytes_after(seen.snapshot);

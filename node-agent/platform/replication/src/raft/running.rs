@@ -206,13 +206,14 @@ impl Running {
             .cloned()
     }
 
-    pub(crate) fn seen(&self, metrics: &RaftMetrics<TypeConfig>) -> LogProgress {
+    pub(crate) fn seen(&self, metrics: &RaftMetrics<TypeConfig>, weight: u64) -> LogProgress {
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
         LogProgress {
             snapshot: index(metrics.snapshot),
             applied: index(metrics.last_applied),
             written: self.wal.stats().bytes_written,
             is_tight: self.wal.space() != wal::Space::Ok,
+            weight,
         }
     }
 

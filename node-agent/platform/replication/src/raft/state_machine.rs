@@ -1,7 +1,7 @@
 //! A service's state under Raft: applies entries in log order; snapshots are files.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 use std::{io, mem};
 
@@ -62,6 +62,8 @@ pub(crate) trait Machine: Send + Sync {
     fn rests_when_idle(&self) -> bool;
     /// The log format that the applied entries record; 0 if they record none. It does not wait for the state's lock.
     fn format(&self) -> u32;
+    /// See [`State::weight`]. It does not wait for the state's lock.
+    fn weight(&self) -> u64;
     /// The group's clocks, which follow the applied entries. It does not wait for the state's lock.
     fn clock(&self) -> MutexGuard<'_, Clock>;
     /// The last applied log id, and the membership as of then.
@@ -110,6 +112,7 @@ pub(crate) struct Applied<S> {
     held: RwLock<VersionedState<S>>,
     clock: Mutex<Clock>,
     format: AtomicU32,
+    weight: AtomicU64,
     index: watch::Sender<u64>,
     config: watch::Sender<ConfigHistory>,
     is_busy: watch::Sender<bool>,
@@ -158,6 +161,7 @@ impl<S: State> Applied<S> {
             held: RwLock::new(held),
             clock: Mutex::default(),
             format: AtomicU32::default(),
+            weight: AtomicU64::default(),
             index: watch::channel(0).0,
             config,
             is_busy: watch::channel(false).0,
@@ -226,6 +230,7 @@ impl<S: State> Applied<S> {
 
     fn publish_facts(&self, held: &VersionedState<S>) {
         self.format.store(held.facts.format, Ordering::Relaxed);
+        self.weight.store(held.state.weight(), Ordering::Relaxed);
         self.clock().set_applied(held.clock_ms, held.facts);
     }
 }
@@ -237,6 +242,10 @@ impl<S: State> Machine for Applied<S> {
 
     fn format(&self) -> u32 {
         self.format.load(Ordering::Relaxed)
+    }
+
+    fn weight(&self) -> u64 {
+        self.weight.load(Ordering::Relaxed)
     }
 
     fn clock(&self) -> MutexGuard<'_, Clock> {

@@ -59,6 +59,8 @@ pub(crate) struct LogProgress {
     pub(crate) written: u64,
     /// Whether the disk has no room for another segment.
     pub(crate) is_tight: bool,
+    /// See [`State::weight`](crate::State::weight).
+    pub(crate) weight: u64,
 }
 
 /// Decides when to take a snapshot and when to purge the log. Pure.
@@ -71,6 +73,8 @@ pub(crate) struct Compaction {
     /// The value of [`LogProgress::written`] at `snapshotted`. It starts negative, so that the bytes already in the log
     /// at startup count.
     written: i128,
+    /// The greatest [`LogProgress::weight`] since `snapshotted`. The files still hold that much.
+    weight_max: u64,
     limits: CompactionLimits,
 }
 
@@ -83,6 +87,7 @@ impl Compaction {
             snapshot_bytes,
             snapshotted: snapshot,
             written: -i128::from(found),
+            weight_max: 0,
             limits: CompactionLimits::default(),
         }
     }
@@ -99,11 +104,12 @@ impl Compaction {
         snapshot_bytes: impl FnOnce() -> u64,
     ) -> Option<CompactionStep> {
         let written = i128::from(seen.written);
+        self.weight_max = self.weight_max.max(seen.weight);
         if seen.snapshot != self.snapshot {
             self.snapshot = seen.snapshot;
             self.snapshot_bytes = snapshot_bytes();
             if seen.snapshot > self.snapshotted {
-                (self.snapshotted, self.written) = (seen.snapshot, written);
+                (self.snapshotted, self.written, self.weight_max) = (seen.snapshot, written, seen.weight);
             }
             return Some(CompactionStep::Purge {
                 upto: seen.snapshot,
@@ -123,10 +129,12 @@ impl Compaction {
         let entries_max = self.snapshot_bytes / SNAPSHOT_BYTES_PER_LOG_ENTRY;
         let is_large =
             written - self.written > bytes_max.into() || entries > entries_max.max(self.limits.entries_max);
-        if entries == 0 || !is_large {
+        // Such a snapshot frees more than it writes.
+        let has_shrunk = self.weight_max - seen.weight > seen.weight.max(LOG_BYTES_MIN);
+        if entries == 0 || !is_large && !has_shrunk {
             return None;
         }
-        (self.snapshotted, self.written) = (seen.applied, written);
+        (self.snapshotted, self.written, self.weight_max) = (seen.applied, written, seen.weight);
         Some(CompactionStep::Snapshot)
     }
 }
@@ -145,6 +153,7 @@ mod tests {
             applied,
             written,
             is_tight: false,
+            weight: 0,
         }
     }
 
@@ -215,6 +224,26 @@ mod tests {
             step(&mut log, tight(6)),
             Some(CompactionStep::Purge { upto: 6, keep })
         );
+    }
+
+    #[test]
+    fn state_that_loses_half_its_weight_is_snapshotted_also_if_that_happens_during_a_snapshot() {
+        let mut log = Compaction::new(5, 100 * PART, 0);
+        let mut weigh = |snapshot, applied, parts| {
+            let weight = parts * PART;
+            step(
+                &mut log,
+                LogProgress {
+                    weight,
+                    ..seen(snapshot, applied, 1)
+                },
+            )
+        };
+        assert_eq!((weigh(5, 6, 100), weigh(5, 7, 50)), (None, None));
+        assert_eq!(weigh(5, 8, 49), Some(CompactionStep::Snapshot));
+        assert_eq!(weigh(8, 9, 16), Some(purge(8)));
+        assert_eq!(weigh(8, 9, 16), Some(CompactionStep::Snapshot));
+        assert_eq!((weigh(9, 10, 0), weigh(9, 10, 0)), (Some(purge(9)), None));
     }
 
     #[test]

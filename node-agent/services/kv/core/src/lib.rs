@@ -193,6 +193,10 @@ impl State for KvState {
         self.keyspace.len() + self.history.events().len() >= effort::SMALL_STORE
     }
 
+    fn weight(&self) -> u64 {
+        self.used() + self.history.bytes()
+    }
+
     fn snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let written = snapshot::FrozenState::of(self).write(&mut bytes);
