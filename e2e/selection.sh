@@ -42,8 +42,8 @@ slow_e2e=$(named adc_bots::ncdc adc_hub::probes_cost adc_public_hub::real_client
     stored_data::{boot_profiles,encrypted_archives,etcd_users,hub_certificate} stranger::stranger_gets_no_{upload,topic} \
     tftp_http::{download_resumes,each_reader,phones_that} tftp_ipv6::downloads_over tftp_jinja::generated tftp_leader_loss:: \
     tftp_phones::sheet_of tftp_planned_transfer:: tftp_trash:: tftp_upload::stock_clients_upload_and_replace)
-# The gate has these although they are slow: a failover under firmware, TFTP clients and ADC clients, and one test of each
-# feature whose other tests are all slow.
+# The gate has these although they are slow: a failover under firmware, TFTP clients and ADC clients, and one test each of
+# edge caches, machines, rotation, slow members and full disks.
 samples=$(named firmware::ipxe_boots tftp_leader_loss::leader_killed_half_way_without adc_real_clients::clients_continue_when_the_leader \
     caches::cache_serves_while machines::same_command rotation::start_with sound_quorum::restarted_members full_disk::store_whose)
 gate_e2e="not ($long_e2e | $campaigns | $foreign_suites | $emulated_boots | $slow_e2e) | $samples"
