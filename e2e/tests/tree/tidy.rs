@@ -261,6 +261,23 @@ fn only_replication_names_openraft() {
     assert!(found.is_empty(), "{found:#?}");
 }
 
+/// In `(watch.borrow().clone(), other())`, the lock is held during `other`, although the value was copied. If `other` reads
+/// the same watch while a writer waits, both block for ever.
+#[test]
+fn no_tuple_holds_a_lock_during_a_later_call() {
+    let held = r"= \([^;{]*\.(borrow|borrow_and_update|borrow_watched|lock)\(\)\.[^;{]*,[^;{]*\w\([^;{]*;";
+    let (held, mut found) = (regex_lite::Regex::new(held).unwrap(), Vec::new());
+    for (path, text) in sources().unwrap() {
+        if path.starts_with("node-agent") && !is_test(&path) {
+            // A lock that is awaited blocks no thread.
+            let tuples = held.find_iter(without_tests(&text)).map(|tuple| tuple.as_str());
+            let tuples = tuples.filter(|tuple| !tuple.contains(".lock().await"));
+            found.extend(tuples.map(|tuple| format!("{}: {tuple}", path.display())));
+        }
+    }
+    assert!(found.is_empty(), "{found:#?}");
+}
+
 #[test]
 fn tests_neither_sleep_nor_are_ignored() {
     let mut found = Vec::new();

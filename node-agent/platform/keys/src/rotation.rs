@@ -342,7 +342,8 @@ impl Rotation {
         if self.around.is_cache {
             return;
         }
-        let (history, keys) = (node.config().borrow().clone(), self.keys.of_config());
+        let history = node.config().borrow().clone();
+        let keys = self.keys.of_config();
         let Some(keys) = keys.clone().filter(|keys| keys.is_unwrapped) else {
             // A member that cannot read the configuration may have a wrong token.
             let is_readable = history

@@ -416,7 +416,8 @@ pub(crate) async fn follow_users_file(
         if file.has_changed().unwrap_or(false) {
             read_at = None;
         }
-        let (hub, current) = (hub.borrow().clone(), file.borrow_and_update().clone());
+        let hub = hub.borrow().clone();
+        let current = file.borrow_and_update().clone();
         let Some(current) = current else {
             open();
             health.well(USERS_FILE);

@@ -72,7 +72,7 @@ impl LogFloor {
 
     /// Returns only if there is no other voter.
     async fn survey(&self, raft: &Raft<TypeConfig, StateMachine>, peers: &Peers) {
-        let (me, began) = (raft.metrics().borrow_watched().id, Instant::now());
+        let (began, me) = (Instant::now(), raft.metrics().borrow_watched().id);
         let others = raft.with_raft_state(move |state| {
             let members = state.membership_state.effective();
             let others = members.voter_ids().filter(|id| *id != me);

@@ -105,7 +105,7 @@ struct Inner<G: Group> {
     group: G,
     store: ContentStore,
     limits: watch::Sender<FileLimits>,
-    sharing: watch::Sender<Option<Sharing>>,
+    sharing: watch::Sender<Option<Arc<Sharing>>>,
     ownership: Mutex<owners::Ownership>,
     reviewer: Mutex<Option<review::Review<G>>>,
     /// Set on an edge cache.

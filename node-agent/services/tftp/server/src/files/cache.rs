@@ -453,7 +453,8 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         let mut changes = PendingChanges::new(Arc::new(self.own_list()));
         let (files, mut sharing) = (&self.files, self.files.inner.sharing.subscribe());
         loop {
-            let (known, own) = (list.borrow_and_update().clone(), self.own_list());
+            let known = list.borrow_and_update().clone();
+            let own = self.own_list();
             changes.record(&known, Instant::now());
             let is_ordered = files.local(changes::has_orders);
             if is_ordered {

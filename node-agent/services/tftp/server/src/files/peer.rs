@@ -406,7 +406,7 @@ impl<G: Group> FilesOf<G> {
     pub(super) async fn await_news(
         &self,
         has_news: impl Fn(&TftpState) -> bool,
-        sharing: &mut watch::Receiver<Option<Sharing>>,
+        sharing: &mut watch::Receiver<Option<Arc<Sharing>>>,
         deadline: Instant,
     ) -> Result<(), AskError> {
         let mut applied = self.inner.group.applied();

@@ -2,6 +2,7 @@
 //! comparison visits all files.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use tokio::sync::watch;
 
@@ -24,7 +25,7 @@ pub(super) struct Query {
 
 pub(super) struct Comparison {
     query: Query,
-    sharing: watch::Receiver<Option<Sharing>>,
+    sharing: watch::Receiver<Option<Arc<Sharing>>>,
     parts: Vec<Part>,
 }
 

@@ -30,7 +30,7 @@ pub struct Sharing {
 impl<G: Group> FilesOf<G> {
     /// Sets the sharing rules. Waiting edge caches get a new list if it differs.
     pub fn share(&self, sharing: Sharing) {
-        self.inner.sharing.send_replace(Some(sharing));
+        self.inner.sharing.send_replace(Some(sharing.into()));
     }
 
     /// Whether the rules keep a file from all clients, or from all but its sender.
@@ -38,7 +38,7 @@ impl<G: Group> FilesOf<G> {
     pub fn is_private(&self, path: &FilePath, is_upload: bool) -> bool {
         let sharing = self.inner.sharing.borrow();
         let is_private = |own: &Sharing| (own.withholds)(path, false) || is_upload && !(own.is_public)(path);
-        sharing.as_ref().is_none_or(is_private)
+        sharing.as_deref().is_none_or(is_private)
     }
 
     /// Appends [`WITHOUT_RULES`] to an encoded `List` request if this cache has no access rules.
@@ -68,7 +68,8 @@ impl<G: Group> FilesOf<G> {
     /// Lists the files under `prefixes` that the requesting cache may have.
     pub(super) fn shared(&self, prefixes: &[String], cache_has_rules: bool) -> List {
         let mut list = self.listed(prefixes);
-        if let Some(sharing) = &*self.inner.sharing.borrow() {
+        let sharing = self.inner.sharing.borrow().clone();
+        if let Some(sharing) = sharing {
             list.retain(|path, _| !(sharing.withholds)(path, cache_has_rules));
             self.local(|state| {
                 list.retain(|path, _| state.sender(path).is_none() || (sharing.is_public)(path));
