@@ -12,6 +12,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 use wal::Wal;
 
+use crate::edge::identity::is_cache;
 use crate::member::Member;
 use crate::member::status::status;
 use crate::raft::running::Running;
@@ -44,6 +45,12 @@ pub(crate) async fn release_former_data(member: Arc<Member>, running: Running) {
         blocking(move || delete(&data, &proof)).await?
     };
     match released.await {
+        // An edge cache is a group of its own, so it catches up without its link.
+        Ok(()) if is_cache(running.identity.group_id) => {
+            info!(
+                "this edge cache has deleted its former copy, and serves once it has copied its group again"
+            );
+        }
         Ok(()) => info!("this member has caught up, and has deleted its former data"),
         Err(error) => warn!(%error, "cannot delete this member's former data; its next start retries"),
     }
