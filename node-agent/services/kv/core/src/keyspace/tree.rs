@@ -14,6 +14,8 @@ use crate::{End, Key, Span};
 const WIDTH_MAX: usize = if cfg!(test) { 8 } else { 32 };
 /// A node with fewer is joined with a neighbour.
 const WIDTH_MIN: usize = WIDTH_MAX / 4;
+/// A full leaf gets room for this many further entries. Doubling would leave a third of all leaves' memory unused.
+const LEAF_GROWTH: usize = 4;
 
 /// An ordered map from keys to `V`.
 #[derive(Debug, Clone)]
@@ -189,6 +191,9 @@ impl<V: Clone> Child<V> {
                     (key.clone(), Some(std::mem::replace(value, next)))
                 }
                 Err(place) => {
+                    if entries.len() == entries.capacity() {
+                        entries.reserve_exact(LEAF_GROWTH);
+                    }
                     entries.insert(place, (key.clone(), build(None)));
                     (key, None)
                 }
