@@ -48,6 +48,9 @@ const LONG_READS: u32 = 1000;
 /// How often a reader that waits for the lock checks whether a snapshot has begun to load.
 const GLANCE_PAUSE: Duration = Duration::from_millis(10);
 
+/// How long the loading of a snapshot waits for the views of a large state to end. Writing a million keys takes a few seconds.
+pub(crate) const VIEWS_END_MAX: Duration = Duration::from_secs(15);
+
 /// Why an entry cannot be applied on Raft's thread now.
 pub(crate) enum Deferred {
     /// A reader holds the state.
@@ -87,6 +90,8 @@ pub(crate) trait Machine: Send + Sync {
     fn config(&self) -> watch::Receiver<ConfigHistory>;
     /// Captures the current state, so that it can be written while further entries are applied.
     fn view(&self) -> StateView;
+    /// Has a receiver for each [`Machine::view`] that still exists.
+    fn views(&self) -> &watch::Sender<()>;
     /// Converts a backup's state into that of a new group, whose counters continue from `number`.
     fn renumber(&self, state: &StateBytes, number: u64) -> Result<Frozen, RestoreError>;
     /// Decodes a snapshot. The returned callback installs it as the current state.
@@ -118,6 +123,7 @@ pub(crate) struct Applied<S> {
     is_busy: watch::Sender<bool>,
     /// True during [`Machine::replace`].
     is_loading: AtomicBool,
+    views: watch::Sender<()>,
     garbage: Mutex<Vec<Garbage>>,
     at_next_blank: Mutex<Option<oneshot::Sender<StateView>>>,
 }
@@ -166,6 +172,7 @@ impl<S: State> Applied<S> {
             config,
             is_busy: watch::channel(false).0,
             is_loading: AtomicBool::new(false),
+            views: watch::Sender::new(()),
             garbage: Mutex::default(),
             at_next_blank: Mutex::default(),
         })
@@ -299,6 +306,8 @@ impl<S: State> Machine for Applied<S> {
 
     fn view(&self) -> StateView {
         let held = self.held.read();
+        // The fields are dropped in this order, so the state's memory is free when the receiver ends.
+        let frozen = (held.state.freeze(), self.views.subscribe());
         StateView {
             meta: SnapshotMeta {
                 last_log_id: held.last,
@@ -308,8 +317,15 @@ impl<S: State> Machine for Applied<S> {
             facts: held.facts,
             log_hash: held.log_hash,
             config: held.config.borrow().clone(),
-            state: held.state.freeze(),
+            state: Box::new(move |to| {
+                let (write, _) = &frozen;
+                write(to)
+            }),
         }
+    }
+
+    fn views(&self) -> &watch::Sender<()> {
+        &self.views
     }
 
     fn publish(&self) {
@@ -597,9 +613,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, _: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
-        let (applied, file) = (self.applied.clone(), self.file.clone());
+        let (applied, file, prepared) = (self.applied.clone(), self.file.clone(), snapshot.prepared());
+        if prepared.is_none() {
+            // This member's own snapshot, a state check or a backup would keep the former state in memory.
+            tokio::time::timeout(VIEWS_END_MAX, applied.views().closed())
+                .await
+                .ok();
+        }
         self.change_apart(move || {
-            let install = match snapshot.prepared() {
+            let install = match prepared {
                 Some(install) => install,
                 None if applied.is_large() => {
                     return file.place(&snapshot).map(|()| applied.replace(&snapshot));

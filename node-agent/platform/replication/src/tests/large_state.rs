@@ -1,14 +1,18 @@
 //! A member never holds a large state and that of a new snapshot at once.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use openraft::storage::RaftStateMachine as _;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 use wal::Wal;
 
-use crate::raft::state_machine::{Applied, Machine as _, StateMachine};
-use crate::storage::snapshot::SnapshotFile;
+use crate::raft::state_machine::{Applied, Machine, StateMachine, VIEWS_END_MAX};
+use crate::storage::snapshot::{SnapshotData, SnapshotFile};
 use crate::{LogTime, Repairs, RestoreError, State};
 
 static HAS_DROPPED: AtomicBool = AtomicBool::new(false);
@@ -48,14 +52,21 @@ impl State for Large {
     }
 }
 
+fn machine_and_snapshot(directory: &Path, applied: Arc<dyn Machine>) -> (StateMachine, SnapshotData) {
+    let (wal, _) = Wal::open(&directory.join("log"), wal::Options::default()).unwrap();
+    let file = SnapshotFile::new(directory);
+    let snapshot = file.write(&applied.view()).unwrap();
+    let repairs = Repairs::new(Default::default(), directory);
+    (
+        StateMachine::new(applied, (file, wal), Default::default(), repairs),
+        snapshot,
+    )
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn large_state_is_dropped_before_a_snapshot_loads_and_a_glance_does_not_wait_for_that() {
     let (directory, applied) = (tempfile::tempdir().unwrap(), Applied::<Large>::new());
-    let (wal, _) = Wal::open(&directory.path().join("log"), wal::Options::default()).unwrap();
-    let file = SnapshotFile::new(directory.path());
-    let snapshot = file.write(&applied.view()).unwrap();
-    let repairs = Repairs::new(Default::default(), directory.path());
-    let mut machine = StateMachine::new(applied.clone(), (file, wal), Default::default(), repairs);
+    let (mut machine, snapshot) = machine_and_snapshot(directory.path(), applied.clone());
     let mut installing = JoinSet::new();
     installing.spawn(async move { machine.install_snapshot(&snapshot.meta.clone(), snapshot).await });
     LOAD_BEGUN.acquire().await.unwrap().forget();
@@ -67,4 +78,47 @@ async fn large_state_is_dropped_before_a_snapshot_loads_and_a_glance_does_not_wa
     installing.join_next().await.unwrap().unwrap().unwrap();
     assert_eq!(meanwhile, (true, None));
     assert_eq!(applied.glance(|state| state.is_loaded), Some(true));
+}
+
+#[derive(Default)]
+struct LoadsAtOnce;
+
+impl State for LoadsAtOnce {
+    type Command = ();
+    type Outcome = ();
+
+    fn apply(&mut self, _: LogTime, (): ()) {}
+
+    fn is_large(&self) -> bool {
+        true
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restore(_: &[u8]) -> Result<Self, RestoreError> {
+        Ok(Self)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_loads_when_the_views_of_a_large_state_have_ended_or_take_too_long() {
+    for view_lasts in [Duration::ZERO, Duration::from_secs(3), VIEWS_END_MAX * 2] {
+        let (directory, applied) = (tempfile::tempdir().unwrap(), Applied::<LoadsAtOnce>::new());
+        let (mut machine, snapshot) = machine_and_snapshot(directory.path(), applied.clone());
+        let (view, began) = (applied.view(), Instant::now());
+        let ending = async move {
+            sleep(view_lasts).await;
+            drop(view);
+        };
+        let installing = async {
+            machine
+                .install_snapshot(&snapshot.meta.clone(), snapshot)
+                .await
+                .unwrap();
+            began.elapsed()
+        };
+        assert_eq!(tokio::join!(ending, installing).1, view_lasts.min(VIEWS_END_MAX));
+    }
 }
