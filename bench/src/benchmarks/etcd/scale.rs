@@ -27,7 +27,7 @@ const PAGE_KEYS: i64 = 500;
 /// Clients that fill a store. With more, etcd refuses large values because it falls behind in applying them.
 pub(super) const FILLERS: [&str; 2] = ["--clients=100", "--conns=10"];
 /// The longest put beside one `snapshot save` varies severalfold.
-const SAVES: usize = 5;
+const SAVES: usize = 9;
 /// How long a large store may take to serve again.
 const RESTART_MAX: Duration = Duration::from_secs(120);
 
