@@ -134,8 +134,12 @@ fn values_beyond_the_cache_are_replayed_from_an_archive_and_imported_from_a_snap
 }
 
 #[test]
-fn deleted_values_give_their_disk_space_back() -> anyhow::Result<()> {
-    let group = Setup::kv().members(1).local()?;
+fn deletion_beyond_the_historys_size_is_watched_and_its_compaction_gives_the_disk_space_back()
+-> anyhow::Result<()> {
+    let group = Setup::kv()
+        .members(1)
+        .options(json!({"historyBytesMax": "4Mi"}))
+        .local()?;
     let snapshot = group.member_dir("kv-0").join("data/snapshot");
     store(&group, KEYS)?;
     eventually("a large snapshot", DEADLINE, || {
@@ -143,9 +147,14 @@ fn deleted_values_give_their_disk_space_back() -> anyhow::Result<()> {
         ensure!(snapshot.metadata()?.len() > 40 * MIB as u64);
         Ok(())
     })?;
-    etcdctl(group.kv_port(), &["del", "--prefix", "k"])?;
-    let put = etcdctl(group.kv_port(), &["put", "a", "b", "--write-out=json"])?;
-    let revision = serde_json::from_str::<Value>(&put)?["header"]["revision"].to_string();
+    let deleted = etcdctl(group.kv_port(), &["del", "--prefix", "k", "--write-out=json"])?;
+    let revision = serde_json::from_str::<Value>(&deleted)?["header"]["revision"].to_string();
+    let watch = ["watch", "--prefix", "k", "--rev", &revision];
+    let watch = etcd::client(&[group.kv_port()], "etcdctl", &watch)?;
+    let watch = Process::start("etcdctl", watch, group.scratch().join("events"))?;
+    watch.await_output(&String::from_iter(
+        (0..KEYS).map(|key| format!("DELETE\nk{key:02}\n\n")),
+    ))?;
     etcdctl(group.kv_port(), &["compact", &revision])?;
     eventually("a small snapshot", DEADLINE, || {
         ensure!(snapshot.metadata()?.len() < 17 * MIB as u64);

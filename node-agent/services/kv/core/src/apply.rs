@@ -93,6 +93,10 @@ impl KvState {
             // `State::apply` has already expired everything that is due.
             Change::Expire => self.done(),
             Change::KeepPast { bytes_max } => self.enable_mvcc(bytes_max),
+            Change::KeepDeleted => {
+                self.history.keep_deleted();
+                self.done()
+            }
             Change::Compact { revision } => self.compact(revision),
             Change::Append { journal, value } => self.append(at, journal, value),
             Change::RemoveJournal { journal } => self.remove_journal(&journal),

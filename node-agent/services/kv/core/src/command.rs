@@ -215,6 +215,9 @@ pub enum Change {
         /// The grant, renewal or revocation.
         change: Box<Change>,
     },
+    /// From now on, the history keeps deleted values beyond its size limit, and a compaction drops the values that its own
+    /// revision has replaced. Requires [`FORMAT_18`](crate::FORMAT_18).
+    KeepDeleted,
 }
 
 impl Change {
@@ -263,6 +266,7 @@ impl Change {
                     | Self::Compact { .. }
                     | Self::Trim { .. }
                     | Self::KeepPast { .. }
+                    | Self::KeepDeleted
                     | Self::Open { .. }
                     | Self::OpenAbove { .. }
                     | Self::Cancel

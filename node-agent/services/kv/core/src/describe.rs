@@ -52,6 +52,7 @@ fn change(change: &Change) -> (&'static str, Option<&str>) {
         Change::Extract { server, .. } => ("extract log lines", Some(server)),
         Change::Transact(_) | Change::Txn(_) => ("transaction", None),
         Change::KeepPast { .. } => ("enable MVCC history", None),
+        Change::KeepDeleted => ("keep deleted values in the history", None),
         Change::Compact { .. } => ("compact", None),
         Change::Grant { .. } | Change::GrantAs { .. } | Change::OpenLease(_) => ("grant a lease", None),
         Change::ExpireLeases(_) => ("expire leases", None),

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Declined, Key, KvState, Outcome, Pair, Range, Record, Span};
 pub(crate) use deletions::Deletions;
-use events::Chunk;
 pub(crate) use events::EventLog;
+use events::{Chunk, Size};
 pub(crate) use undo::Undo;
 use versions::Versions;
 
@@ -60,8 +60,8 @@ pub struct Trace {
     pub version: u64,
     /// ID of the lease that the key is attached to; 0 for none.
     pub lease: u64,
-    /// The version that the event replaced; `None` if the key did not exist. It is held apart, so that the event of a new
-    /// key is small and needs no allocation.
+    /// The version that the event replaced; `None` if the key did not exist, or that version is compacted. It is held
+    /// apart, so that the event of a new key is small and needs no allocation.
     pub before: Option<Arc<Record>>,
 }
 
@@ -88,6 +88,11 @@ pub(crate) struct History {
     /// `None` before log format 5. Snapshots store them in a separate section.
     #[serde(skip)]
     deletions: Option<Arc<Deletions>>,
+    /// Whether deleted values are exempt from the size limit, so that watchers see a deletion of any weight. They have counted
+    /// against the quota, or against this limit when they were written. So the keys and the history together stay within the
+    /// sum of the two.
+    #[serde(skip)]
+    keeps_deleted: bool,
 }
 
 /// The bounds of the MVCC history. Stored on disk, so its encoding must stay compatible.
@@ -123,6 +128,7 @@ impl History {
                 .deletions
                 .take()
                 .map(|_| Arc::new(Deletions::new(revision + 1))),
+            keeps_deleted: self.keeps_deleted,
             ..Self::after(revision)
         };
     }
@@ -145,9 +151,23 @@ impl History {
         self.events.len() == 0
     }
 
-    /// Size of the events in bytes, as counted against the limit.
+    /// Size of the events in bytes.
     pub(crate) const fn bytes(&self) -> u64 {
-        self.events.bytes()
+        self.events.size().bytes
+    }
+
+    /// The part of [`History::bytes`] that counts against the limit.
+    const fn limited_bytes(&self) -> u64 {
+        let Size { bytes, deleted } = self.events.size();
+        if self.keeps_deleted {
+            bytes - deleted
+        } else {
+            bytes
+        }
+    }
+
+    pub(crate) const fn keep_deleted(&mut self) {
+        self.keeps_deleted = true;
     }
 
     /// The deletions among the evicted events, if they are recorded.
@@ -262,13 +282,15 @@ impl History {
         {
             self.pop_oldest();
         }
+        let mut chunks = match self.keeps_deleted {
+            true => self.events.forget_replaced(revision),
+            false => VecDeque::new(),
+        };
         if self.events.len() > REINDEXED_MAX {
-            return Some(Removed::default());
+            return Some((Versions::default(), chunks));
         }
-        let garbage = (
-            std::mem::take(&mut self.versions),
-            std::mem::take(&mut self.retired),
-        );
+        chunks.append(&mut self.retired);
+        let garbage = (std::mem::take(&mut self.versions), chunks);
         for (number, event) in (self.events.first()..).zip(self.events.iter()) {
             if event.trace.is_some() {
                 self.versions.add(event.key.clone(), number);
@@ -325,7 +347,7 @@ impl History {
             None => (EVENTS_MAX, BYTES_MAX),
         };
         // A single event that is larger than the limit stays until the next one comes.
-        while self.events.len() > events_max || (self.bytes() > bytes_max && self.events.len() > 1) {
+        while self.events.len() > events_max || (self.limited_bytes() > bytes_max && self.events.len() > 1) {
             self.drop_oldest();
         }
     }
@@ -360,19 +382,16 @@ impl Event {
     /// Bytes of memory that a copy of the event takes or keeps from being freed.
     #[must_use]
     pub fn memory(&self) -> usize {
-        size_of::<Self>() + usize::try_from(self.cost()).unwrap_or_default()
+        size_of::<Self>() + usize::try_from(self.size().bytes).unwrap_or_default()
     }
 
-    /// Bytes that the event counts against the limit of the history.
-    fn cost(&self) -> u64 {
-        let before = |trace: &Trace| {
-            trace
-                .before
-                .as_ref()
-                .map_or(0, |record| record.value.len() as u64)
-        };
-        let trace = self.trace.as_ref().map_or(0, |trace| TRACE_COST + before(trace));
-        self.bytes() as u64 + trace
+    fn size(&self) -> Size {
+        let before = self.trace.as_ref().and_then(|trace| trace.before.as_ref());
+        let before = before.map_or(0, |record| record.value.len() as u64);
+        Size {
+            bytes: self.bytes() as u64 + self.trace.as_ref().map_or(0, |_| TRACE_COST + before),
+            deleted: if self.value.is_none() { before } else { 0 },
+        }
     }
 }
 
@@ -470,6 +489,12 @@ impl KvState {
     #[must_use]
     pub fn past_bytes_max(&self) -> Option<u64> {
         self.history.mvcc().map(|mvcc| mvcc.bytes_max)
+    }
+
+    /// Whether the state has applied [`Change::KeepDeleted`](crate::Change::KeepDeleted).
+    #[must_use]
+    pub const fn keeps_deleted(&self) -> bool {
+        self.history.keeps_deleted
     }
 
     /// Size of the history in bytes. It does not count against the quota.

@@ -11,6 +11,9 @@ use crate::{Declined, KvState, Outcome, Owner, history};
 /// The log format that adds users and roles, leader-timed leases, and the record of evicted deletions.
 pub const FORMAT_5: u32 = 5;
 
+/// The log format of [`Change::KeepDeleted`](crate::Change::KeepDeleted).
+pub const FORMAT_18: u32 = 18;
+
 /// The number of leases at which no further log-timed one is granted.
 pub(crate) const LEASES_MAX: usize = 65_536;
 

@@ -71,7 +71,7 @@ use large_reads::LargeReads;
 pub use large_reads::{OutcomeSink, RequestId};
 use leases::Leases;
 pub use leases::{LeaseStart, NewLease};
-pub use legacy::FORMAT_5;
+pub use legacy::{FORMAT_5, FORMAT_18};
 use logs::Logs;
 pub use logs::lines;
 pub use mirror::{Copied, Extent, Merged, Mirrored, Walk};

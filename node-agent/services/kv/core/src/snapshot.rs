@@ -54,6 +54,8 @@ const AUTH: u8 = 13;
 const EVENTS: u8 = 14;
 /// Exists only while an alarm is raised, which needs log format 12.
 const ALARMS: u8 = 15;
+/// An empty section that marks a state that has applied [`Change::KeepDeleted`](crate::Change::KeepDeleted).
+const KEEPS_DELETED: u8 = 16;
 
 /// A point-in-time copy of the state. It shares keys and values with the live state, which can continue to change.
 pub(crate) struct FrozenState {
@@ -96,6 +98,9 @@ impl FrozenState {
         }
         if !state.alarms.is_empty() {
             append_section(&mut after, ALARMS, &state.alarms);
+        }
+        if state.keeps_deleted() {
+            after.push(KEEPS_DELETED);
         }
         Self {
             store: BaseSection {
@@ -181,6 +186,7 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
             LEADER_TIMED_LEASES => state.leases.set_leader_timed(from.decode()?),
             AUTH => state.auth = from.decode::<crate::auth::Auth>()?.indexed().into(),
             ALARMS => state.alarms = from.decode()?,
+            KEEPS_DELETED => state.history.keep_deleted(),
             // This section is written last, so the items and events that it annotates are already loaded.
             MVCC => mvcc::read(from, &mut state)?,
             other => {

@@ -71,6 +71,7 @@ impl Change {
             | Self::AsLeaseUser { .. }
             | Self::Mirror(_)
             | Self::KeepPast { .. }
+            | Self::KeepDeleted
             | Self::Trim { .. }
             | Self::Guarded { .. } => check(Need::Admin),
         }

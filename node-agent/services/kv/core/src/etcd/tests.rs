@@ -233,6 +233,43 @@ fn a_transaction_reads_a_revision_that_its_own_changes_push_out() {
     assert_eq!(done[1], StepDone::Range(old));
 }
 
+/// A store whose history is limited to 10,000 bytes, and whose revision 12 has deleted ten values of that size.
+fn emptied(keeps_deleted: bool) -> KvState {
+    let mut state = KvState::default();
+    apply(&mut state, Change::KeepPast { bytes_max: 10_000 });
+    if keeps_deleted {
+        apply(&mut state, Change::KeepDeleted);
+    }
+    for key in 0..10 {
+        run(&mut state, vec![put(&key.to_string(), &"x".repeat(10_000))]);
+    }
+    let mut state = KvState::restore(&state.snapshot()).unwrap();
+    let (span, previous) = (everything(0).span, false);
+    run(&mut state, vec![Step::Delete(Delete { span, previous })]);
+    state
+}
+
+#[test]
+fn deletion_that_outweighs_the_history_stays_watchable_since_format_18() {
+    let events = |state: KvState| state.changes(12).map(Iterator::count).ok();
+    assert_eq!([emptied(true), emptied(false)].map(events), [Some(10), None]);
+}
+
+#[test]
+fn compaction_at_a_deletion_keeps_its_events_and_drops_the_values() {
+    let mut state = emptied(true);
+    run(&mut state, vec![put("later", "1")]);
+    run(&mut state, vec![put("later", "2")]);
+    assert!(state.snapshot().len() > 100_000);
+    apply(&mut state, Change::Compact { revision: 12 });
+    assert!(state.snapshot().len() < 1000);
+    assert_eq!(state.changes(12).unwrap().count(), 12);
+    assert_eq!(
+        [12, 13].map(|revision| read(&state, revision).unwrap()),
+        ["", "later=1"]
+    );
+}
+
 #[test]
 fn ranges_are_filtered_sorted_and_cut() {
     let mut state = store();
@@ -468,6 +505,13 @@ fn golden_bytes() {
     );
     assert_eq!(bytes(Change::GrantAs { lease: 7, ttl_ms: 9 }), b"\x15\x07\x09");
     assert_eq!(bytes(Change::Compact { revision: 4 }), b"\x16\x04");
+    assert_eq!(bytes(Change::KeepDeleted), b"\x21");
+    let mut state = KvState::default();
+    apply(&mut state, Change::KeepDeleted);
+    assert_eq!(
+        state.snapshot(),
+        [KvState::default().snapshot(), vec![16]].concat()
+    );
     let mut state = store();
     run(&mut state, vec![put("k", "v")]);
     let snapshot = state.snapshot();
@@ -483,6 +527,7 @@ enum Act {
     Put(u8, u8),
     Delete(u8, u8),
     Compact(u64),
+    KeepDeleted,
     Restart,
 }
 
@@ -491,6 +536,7 @@ fn act() -> impl Strategy<Value = Act> {
         6 => (0..6_u8, 0..9_u8).prop_map(|(key, value)| Act::Put(key, value)),
         2 => (0..6_u8, 0..6_u8).prop_map(|(from, to)| Act::Delete(from, to)),
         1 => (0..60_u64).prop_map(Act::Compact),
+        1 => Just(Act::KeepDeleted),
         1 => Just(Act::Restart),
     ]
 }
@@ -510,7 +556,13 @@ proptest! {
                 Act::Put(key, value) => drop(run(&mut state, vec![put(&name(key), &value.to_string())])),
                 Act::Delete(from, to) => drop(run(&mut state, vec![delete(&name(from), End::Before((&*name(to)).into()))])),
                 Act::Compact(revision) => drop(apply(&mut state, Change::Compact { revision })),
-                Act::Restart => state = KvState::restore(&state.snapshot()).unwrap(),
+                Act::KeepDeleted => drop(apply(&mut state, Change::KeepDeleted)),
+                Act::Restart => {
+                    let restored = KvState::restore(&state.snapshot()).unwrap();
+                    // A member that counted otherwise after a restart would evict other revisions than its peers.
+                    prop_assert_eq!(restored.past_bytes(), state.past_bytes());
+                    state = restored;
+                }
             }
             seen.insert(state.revision(), read(&state, 0).unwrap());
             for (revision, then) in seen.range(state.readable_from().max(1)..) {

@@ -1,6 +1,7 @@
 //! The events of the history, in copy-on-write chunks. A clone or a compaction takes time per chunk, not per event.
 
 use std::collections::VecDeque;
+use std::ops::{AddAssign, SubAssign};
 use std::sync::Arc;
 
 use serde::ser::SerializeSeq as _;
@@ -19,13 +20,33 @@ pub(crate) struct EventLog {
     /// The number of the oldest event. Events are numbered without gaps, and differently on each member.
     first: u64,
     len: usize,
-    bytes: u64,
+    size: Size,
 }
 
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Chunk {
     events: VecDeque<Event>,
-    bytes: u64,
+    size: Size,
+}
+
+/// What events weigh, in bytes.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Size {
+    pub(crate) bytes: u64,
+    /// The part of `bytes` that deleted values make up.
+    pub(crate) deleted: u64,
+}
+
+impl AddAssign for Size {
+    fn add_assign(&mut self, other: Self) {
+        (self.bytes, self.deleted) = (self.bytes + other.bytes, self.deleted + other.deleted);
+    }
+}
+
+impl SubAssign for Size {
+    fn sub_assign(&mut self, other: Self) {
+        (self.bytes, self.deleted) = (self.bytes - other.bytes, self.deleted - other.deleted);
+    }
 }
 
 impl EventLog {
@@ -33,9 +54,8 @@ impl EventLog {
         self.len
     }
 
-    /// The sum of [`Event::cost`].
-    pub(crate) const fn bytes(&self) -> u64 {
-        self.bytes
+    pub(crate) const fn size(&self) -> Size {
+        self.size
     }
 
     /// The number of the oldest event.
@@ -87,26 +107,27 @@ impl EventLog {
     }
 
     pub(crate) fn push(&mut self, event: Event) {
-        let (cost, last) = (event.cost(), self.chunks.back());
+        let (size, last) = (event.size(), self.chunks.back());
         if last.is_none_or(|last| last.events.len() >= CHUNK_EVENTS_MAX) {
             self.chunks.push_back(Arc::default());
         }
         if let Some(last) = self.chunks.back_mut().map(Arc::make_mut) {
             last.events.push_back(event);
-            last.bytes += cost;
+            last.size += size;
         }
-        (self.len, self.bytes) = (self.len + 1, self.bytes + cost);
+        self.len += 1;
+        self.size += size;
     }
 
     pub(crate) fn pop_oldest(&mut self) -> Option<Event> {
         let first = Arc::make_mut(self.chunks.front_mut()?);
         let event = first.events.pop_front()?;
-        let cost = event.cost();
-        first.bytes -= cost;
+        first.size -= event.size();
+        self.size -= event.size();
         if first.events.is_empty() {
             self.chunks.pop_front();
         }
-        (self.first, self.len, self.bytes) = (self.first + 1, self.len - 1, self.bytes - cost);
+        (self.first, self.len) = (self.first + 1, self.len - 1);
         Some(event)
     }
 
@@ -115,10 +136,33 @@ impl EventLog {
         let whole = self.chunks.partition_point(|chunk| chunk.ends_before(revision));
         let removed: Vec<_> = self.chunks.drain(..whole).collect();
         for chunk in &removed {
-            (self.len, self.bytes) = (self.len - chunk.events.len(), self.bytes - chunk.bytes);
+            self.len -= chunk.events.len();
+            self.size -= chunk.size;
             self.first += chunk.events.len() as u64;
         }
         removed
+    }
+
+    /// Drops the older versions that the events of `revision`, which must be the oldest, have replaced. Returns the former
+    /// chunks, which still hold them and take long to free.
+    pub(crate) fn forget_replaced(&mut self, revision: u64) -> VecDeque<Arc<Chunk>> {
+        let has_revision =
+            |chunk: &Arc<Chunk>| chunk.events.front().is_some_and(|it| it.revision == revision);
+        let (count, mut former) = (self.chunks.partition_point(has_revision), VecDeque::new());
+        for chunk in self.chunks.range_mut(..count) {
+            former.push_back(chunk.clone());
+            self.size -= chunk.size;
+            let Chunk { events, size } = Arc::make_mut(chunk);
+            *size = Size::default();
+            for event in events {
+                if let Some(trace) = event.trace.as_mut().filter(|_| event.revision == revision) {
+                    trace.before.take_if(|before| before.modified < revision);
+                }
+                *size += event.size();
+            }
+            self.size += *size;
+        }
+        former
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_core::{Change, KvState};
+use kv_core::{Change, FORMAT_18, KvState};
 use operator_api::Bytes;
 use replication::{Leadership, Replica};
 use tokio::time::{Instant, sleep_until};
@@ -177,14 +177,17 @@ impl MvccHistory {
         }
     }
 
-    /// Starts the record of evicted deletions, which lets quiet watches resume.
+    /// Starts the record of evicted deletions, which lets quiet watches resume, and the keeping of deleted values. After a
+    /// failure, the leader's next periodic check repeats this.
     async fn record_deletions(&self) {
         if !self.replica.local(KvState::is_upgraded) {
-            // After a failure, the leader's next periodic check repeats this.
             self.batcher
                 .propose_internal(Change::Trim { revision: 0 })
                 .await
                 .ok();
+        }
+        if self.replica.group_format() >= FORMAT_18 && !self.replica.local(KvState::keeps_deleted) {
+            self.batcher.propose_internal(Change::KeepDeleted).await.ok();
         }
     }
 

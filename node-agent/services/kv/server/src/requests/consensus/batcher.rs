@@ -298,6 +298,7 @@ pub(crate) fn size(change: &Change) -> usize {
         | Change::Revoke { .. }
         | Change::Expire
         | Change::KeepPast { .. }
+        | Change::KeepDeleted
         | Change::GrantAs { .. }
         | Change::Compact { .. }
         | Change::OpenLease(_)
