@@ -361,7 +361,9 @@ impl Client {
     fn draw(&mut self) -> Request {
         let number = self.load.begun.fetch_add(1, Ordering::Relaxed);
         let key = self.load.key(&mut self.rng);
-        let value = format!("{number}");
+        // Every fourth value is so large that a restarted member reads it from its disk.
+        let width = if number.is_multiple_of(4) { 300 } else { 0 };
+        let value = format!("{number:0width$}");
         let request = match self.rng.random_range(0..100) {
             0..35 => Request::get(key),
             35..60 => Request::set(key, value),
