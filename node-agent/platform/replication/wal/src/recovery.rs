@@ -138,7 +138,8 @@ pub(crate) const FIRST_SEGMENT: u64 = 1;
 const SEGMENTS_REREAD: usize = 2;
 
 fn scan_all(disk: &dyn Disk, sequences: &[u64], replay: &mut Replay) -> Result<Vec<Scanned>, OpenError> {
-    let mut all: Vec<Scanned> = Vec::new();
+    // One buffer serves all segments, because the kernel takes as long to provide fresh pages as to fill them.
+    let (mut all, mut buffer) = (Vec::<Scanned>::new(), Vec::new());
     for (nth, &sequence) in sequences.iter().enumerate() {
         if nth > 0 && sequence != sequences[nth - 1] + 1 {
             return Err(corrupt(sequences[nth - 1] + 1, 0, "the segment is missing"));
@@ -147,7 +148,7 @@ fn scan_all(disk: &dyn Disk, sequences: &[u64], replay: &mut Replay) -> Result<V
         let end = all
             .last()
             .map(|before| (before.segment.sequence, before.end as u64));
-        let scanned = scan(disk, sequence, reread, end, replay)?;
+        let scanned = scan(disk, sequence, reread, end, &mut buffer, replay)?;
         // A segment is written only after its predecessor is complete and fsynced. So batches after an empty segment
         // mean corruption.
         let before = all.last().filter(|before| before.batches == 0);
@@ -173,28 +174,28 @@ fn scan(
     sequence: u64,
     reread: bool,
     before: Option<(u64, u64)>,
+    bytes: &mut Vec<u8>,
     replay: &mut Replay,
 ) -> Result<Scanned, OpenError> {
     let name = used_name(sequence);
-    let read = || -> io::Result<_> {
+    let mut read = || -> io::Result<_> {
         let file = disk.open(&name)?;
         if reread {
             // A killed process may have left unsynced writes. Make them durable before the log relies on them.
             file.sync()?;
             file.forget_cached();
         }
-        let mut bytes = vec![0; usize::try_from(file.bytes()?).map_err(io::Error::other)?];
-        file.read_at(&mut bytes, 0)?;
-        Ok((file, bytes))
+        bytes.resize(usize::try_from(file.bytes()?).map_err(io::Error::other)?, 0);
+        file.read_at(bytes, 0).map(|()| file)
     };
-    let (file, bytes) = read().map_err(|error| {
+    let file = read().map_err(|error| {
         if is_damage(&error) {
             corrupt(sequence, 0, &error.to_string())
         } else {
             io_error(&format!("read {name}"), error)
         }
     })?;
-    let seed = segment::decode_header(&bytes, sequence).map_err(|bad| match bad {
+    let seed = segment::decode_header(bytes, sequence).map_err(|bad| match bad {
         BadHeader::Damaged => corrupt(sequence, 0, "the segment's header is invalid"),
         BadHeader::Version(version) => OpenError::Version {
             segment: sequence,
@@ -204,7 +205,7 @@ fn scan(
     let mut end = usize::try_from(SEGMENT_HEAD).expect("small");
     let mut batches = 0;
     let mut records = Vec::new();
-    while let Some((batch, next)) = visit_batch(&bytes, end, seed, |at, record| records.push((at, record))) {
+    while let Some((batch, next)) = visit_batch(bytes, end, seed, |at, record| records.push((at, record))) {
         if replay.number.is_some_and(|expected| expected != batch.number) {
             let (segment, offset) = before.filter(|_| batches == 0).unwrap_or((sequence, end as u64));
             return Err(corrupt(
@@ -217,11 +218,11 @@ fn scan(
         end = next;
         batches += 1;
     }
-    if let Some(proof) = proof_of_corruption(&bytes, end, seed, &replay.options) {
+    if let Some(proof) = proof_of_corruption(bytes, end, seed, &replay.options) {
         let reason = format!("this batch is invalid, but the batch at {proof} shows that it had been stored");
         return Err(corrupt(sequence, end as u64, &reason));
     }
-    if is_truncated(&bytes, end, seed, replay.options.segment_bytes_checked()) {
+    if is_truncated(bytes, end, seed, replay.options.segment_bytes_checked()) {
         return Err(corrupt(sequence, bytes.len() as u64, "the file is truncated"));
     }
     let used = bytes[end..]
