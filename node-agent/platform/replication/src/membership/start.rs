@@ -72,7 +72,8 @@ async fn start(
     stored: StoredIdentity,
     (wal, verified): Checked,
 ) -> Result<(), StartError> {
-    let identity = stored.identity;
+    // The open log is locked, so the former run has ended by now. Its promise passes while the state loads.
+    let (identity, began) = (stored.identity, Instant::now());
     let committed_at_start = wal.committed().map_or(0, |position| position.index);
     let (runtime, tasks, stop) = (member.runtime.clone(), member.tasks.clone(), member.stop.clone());
     let peers = Peers::new(identity, member.certificates.clone(), runtime, tasks, stop);
@@ -112,7 +113,7 @@ async fn start(
         .map_err(|error| member.unreadable(&error))?;
     snapshots.assume_intact(None);
     member.note_service();
-    let promise = former_promise(member, node_id, &raft).await;
+    let promise = former_promise(member, node_id, &raft, began).await;
     refuse_copy(member, identity, &raft).await?;
     let running = Running {
         applied: member.applied.clone(),
@@ -188,10 +189,15 @@ async fn refuse_copy(
     Ok(())
 }
 
-async fn former_promise(member: &Member, me: NodeId, raft: &Raft<TypeConfig, StateMachine>) -> Promise {
+async fn former_promise(
+    member: &Member,
+    me: NodeId,
+    raft: &Raft<TypeConfig, StateMachine>,
+    ended: Instant,
+) -> Promise {
     let has_others =
         raft.with_raft_state(move |state| state.membership_state.effective().voter_ids().any(|id| id != me));
-    Promise::of_former_run(&member.data, has_others.await.unwrap_or(true))
+    Promise::of_former_run(&member.data, ended, has_others.await.unwrap_or(true))
 }
 
 /// The tasks' errors are ignored, because Raft's metrics report fatal errors.

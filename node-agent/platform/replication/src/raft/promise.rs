@@ -90,15 +90,15 @@ impl Given {
 }
 
 impl Promise {
-    /// Assumes that this member promised its limit just before its restart, if the group `has_other_voters`.
-    pub(crate) fn of_former_run(data: &DataDir, has_other_voters: bool) -> Self {
+    /// Assumes that this member promised its limit just before its former run had `ended`, if the group `has_other_voters`.
+    pub(crate) fn of_former_run(data: &DataDir, ended: Instant, has_other_voters: bool) -> Self {
         let stored = data.promise_limit().unwrap_or(Some(PROMISE_MAX));
         let limit = stored.unwrap_or_else(Timers::longest_promise).min(PROMISE_MAX);
         let wait = if has_other_voters { limit } else { Duration::ZERO };
         #[cfg(simulation)]
         let wait = crate::platform::simulated::remembered(wait);
         Self {
-            given: Arc::new(Mutex::new(Given::after_restart(limit, Instant::now() + wait))),
+            given: Arc::new(Mutex::new(Given::after_restart(limit, ended + wait))),
             exceeds_limit: Arc::default(),
         }
     }
@@ -143,6 +143,17 @@ impl Promise {
 mod tests {
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn promise_of_the_former_run_passes_while_the_state_loads() {
+        let directory = tempfile::tempdir().unwrap();
+        let (data, ended) = (DataDir::open(directory.path()).unwrap(), Instant::now());
+        for is_bound in [true, false] {
+            sleep(Timers::longest_promise() * 2 / 3).await;
+            let promise = Promise::of_former_run(&data, ended, true);
+            assert_eq!(promise.lock().await.excludes(3, Instant::now()), is_bound);
+        }
+    }
+
     /// Tries every sequence of six events.
     #[test]
     fn voter_refuses_rivals_while_its_leader_relies_on_it_whatever_restarts_and_limits_intervene() {
@@ -181,7 +192,13 @@ mod tests {
             DataDir::open(directory.path()).unwrap(),
             directory.path().join("promise.json"),
         );
-        let limit = async || Promise::of_former_run(&data, true).lock().await.limit.as_millis();
+        let limit = async || {
+            Promise::of_former_run(&data, Instant::now(), true)
+                .lock()
+                .await
+                .limit
+                .as_millis()
+        };
         assert_eq!(limit().await, 600);
         data.set_promise_limit(Some(Duration::from_millis(2400))).unwrap();
         assert_eq!(limit().await, 2400);
