@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use openraft::storage::RaftStateMachine as _;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use wal::Wal;
 
 use crate::raft::state_machine::{Applied, Machine, StateMachine, VIEWS_END_MAX};
@@ -20,18 +21,19 @@ static HAS_DROPPED: AtomicBool = AtomicBool::new(false);
 static LOAD_BEGUN: Semaphore = Semaphore::const_new(0);
 static LOAD_ENDS: Semaphore = Semaphore::const_new(0);
 
+/// Only a state that `IS_OBSERVED` uses the statics, so that tests can run side by side.
 #[derive(Default)]
-struct Large {
+struct Large<const IS_OBSERVED: bool> {
     is_loaded: bool,
 }
 
-impl Drop for Large {
+impl<const IS_OBSERVED: bool> Drop for Large<IS_OBSERVED> {
     fn drop(&mut self) {
-        HAS_DROPPED.store(true, Ordering::Relaxed);
+        HAS_DROPPED.fetch_or(IS_OBSERVED, Ordering::Relaxed);
     }
 }
 
-impl State for Large {
+impl<const IS_OBSERVED: bool> State for Large<IS_OBSERVED> {
     type Command = ();
     type Outcome = ();
 
@@ -46,8 +48,10 @@ impl State for Large {
     }
 
     fn restore(_: &[u8]) -> Result<Self, RestoreError> {
-        LOAD_BEGUN.add_permits(1);
-        futures::executor::block_on(LOAD_ENDS.acquire()).unwrap_err();
+        if IS_OBSERVED {
+            LOAD_BEGUN.add_permits(1);
+            futures::executor::block_on(LOAD_ENDS.acquire()).unwrap_err();
+        }
         Ok(Self { is_loaded: true })
     }
 }
@@ -65,7 +69,7 @@ fn machine_and_snapshot(directory: &Path, applied: Arc<dyn Machine>) -> (StateMa
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_state_is_dropped_before_a_snapshot_loads_and_a_glance_does_not_wait_for_that() {
-    let (directory, applied) = (tempfile::tempdir().unwrap(), Applied::<Large>::new());
+    let (directory, applied) = (tempfile::tempdir().unwrap(), Applied::<Large<true>>::new());
     let (mut machine, snapshot) = machine_and_snapshot(directory.path(), applied.clone());
     let mut installing = JoinSet::new();
     installing.spawn(async move { machine.install_snapshot(&snapshot.meta.clone(), snapshot).await });
@@ -80,45 +84,17 @@ async fn large_state_is_dropped_before_a_snapshot_loads_and_a_glance_does_not_wa
     assert_eq!(applied.glance(|state| state.is_loaded), Some(true));
 }
 
-#[derive(Default)]
-struct LoadsAtOnce;
-
-impl State for LoadsAtOnce {
-    type Command = ();
-    type Outcome = ();
-
-    fn apply(&mut self, _: LogTime, (): ()) {}
-
-    fn is_large(&self) -> bool {
-        true
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        Vec::new()
-    }
-
-    fn restore(_: &[u8]) -> Result<Self, RestoreError> {
-        Ok(Self)
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn snapshot_loads_when_the_views_of_a_large_state_have_ended_or_take_too_long() {
-    for view_lasts in [Duration::ZERO, Duration::from_secs(3), VIEWS_END_MAX * 2] {
-        let (directory, applied) = (tempfile::tempdir().unwrap(), Applied::<LoadsAtOnce>::new());
+    for (view_ends, waited) in [(true, Duration::ZERO), (false, VIEWS_END_MAX)] {
+        let (directory, applied) = (tempfile::tempdir().unwrap(), Applied::<Large<false>>::new());
         let (mut machine, snapshot) = machine_and_snapshot(directory.path(), applied.clone());
-        let (view, began) = (applied.view(), Instant::now());
-        let ending = async move {
-            sleep(view_lasts).await;
-            drop(view);
-        };
-        let installing = async {
-            machine
-                .install_snapshot(&snapshot.meta.clone(), snapshot)
-                .await
-                .unwrap();
-            began.elapsed()
-        };
-        assert_eq!(tokio::join!(ending, installing).1, view_lasts.min(VIEWS_END_MAX));
+        let (mut view, meta, began) = (Some(applied.view()), snapshot.meta.clone(), Instant::now());
+        let mut installing = Box::pin(machine.install_snapshot(&meta, snapshot));
+        assert!(installing.as_mut().now_or_never().is_none());
+        assert!(!*applied.is_busy().borrow(), "the load has begun beside a view");
+        view.take_if(|_| view_ends);
+        installing.await.unwrap();
+        assert_eq!(began.elapsed(), waited);
     }
 }
