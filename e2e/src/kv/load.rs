@@ -361,7 +361,7 @@ impl Client {
     fn draw(&mut self) -> Request {
         let number = self.load.begun.fetch_add(1, Ordering::Relaxed);
         let key = self.load.key(&mut self.rng);
-        // Every fourth value is so large that a restarted member reads it from its disk.
+        // Every fourth value is large enough to be a movable blob, which has a checksum and a place on the disk.
         let width = if number.is_multiple_of(4) { 300 } else { 0 };
         let value = format!("{number:0width$}");
         let request = match self.rng.random_range(0..100) {

@@ -148,7 +148,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (data, ended) = (DataDir::open(directory.path()).unwrap(), Instant::now());
         for is_bound in [true, false] {
-            sleep(Timers::longest_promise() * 2 / 3).await;
+            tokio::time::advance(Timers::longest_promise() * 2 / 3).await;
             let promise = Promise::of_former_run(&data, ended, true);
             assert_eq!(promise.lock().await.excludes(3, Instant::now()), is_bound);
         }

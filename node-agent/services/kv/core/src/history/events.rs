@@ -1,4 +1,5 @@
-//! The events of the history, in copy-on-write chunks. A clone or a compaction takes time per chunk, not per event.
+//! The events of the history, in copy-on-write chunks. A clone or a compaction takes time per chunk, not per event. Only
+//! the events of the compacted revision itself are visited.
 
 use std::collections::VecDeque;
 use std::ops::{AddAssign, SubAssign};
