@@ -12,6 +12,7 @@
 //! holds it. The kernel's page cache is the cache for reads. Each read is verified by the checksum of the original bytes.
 
 mod cell;
+mod pieces;
 pub(crate) mod recent;
 pub(crate) mod scope;
 pub(crate) mod spill;
@@ -20,13 +21,11 @@ mod tests;
 
 use std::cmp::Ordering;
 use std::fmt;
-use std::io::{self, IoSliceMut};
+use std::io;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustix::io::{ReadWriteFlags, preadv2};
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 use serde::ser::{Serialize, Serializer};
 use tokio::sync::Semaphore;
@@ -87,13 +86,15 @@ impl Blob {
     /// If they are damaged, the process ends: its state is no longer whole. The next start repairs the file from the peers.
     #[must_use]
     pub fn read(&self) -> Arc<[u8]> {
-        self.read_checked().unwrap_or_else(|error| {
-            let file = self.path().unwrap_or_else(|| "the disk".into());
-            end_process(&format!(
-                "a stored value cannot be read from {}: {error}",
-                file.display()
-            ))
-        })
+        self.read_checked().unwrap_or_else(|error| self.lost(&error))
+    }
+
+    fn lost(&self, error: &io::Error) -> ! {
+        let file = self.path().unwrap_or_else(|| "the disk".into());
+        end_process(&format!(
+            "a stored value cannot be read from {}: {error}",
+            file.display()
+        ))
     }
 
     /// The present name of the file that has the bytes. Files are renamed while they are open, so only the kernel knows it.
@@ -106,19 +107,13 @@ impl Blob {
     }
 
     fn read_checked(&self) -> io::Result<Arc<[u8]>> {
-        self.read_with(|place, buffer| place.file.read_exact_at(buffer, place.offset))
+        self.read_with(Place::read)
     }
 
     /// The bytes, unless the caller would have to wait for the disk.
     #[must_use]
     pub fn try_read(&self) -> Option<Arc<[u8]>> {
-        // A short read fails the checksum.
-        let from_page_cache = |place: &Place, buffer: &mut [u8]| {
-            let buffers = &mut [IoSliceMut::new(buffer)];
-            preadv2(&place.file, buffers, place.offset, ReadWriteFlags::NOWAIT)?;
-            Ok(())
-        };
-        self.read_with(from_page_cache).ok()
+        self.read_with(Place::read_cached).ok()
     }
 
     fn read_with(&self, read: impl FnOnce(&Place, &mut [u8]) -> io::Result<()>) -> io::Result<Arc<[u8]>> {
@@ -136,13 +131,7 @@ impl Blob {
         };
         let mut bytes = Arc::from_iter(std::iter::repeat_n(0, cell.len as usize));
         read(&place, Arc::make_mut(&mut bytes))?;
-        if crc32c::crc32c(&bytes) != cell.crc {
-            let damage = format!(
-                "the checksum of {} bytes at {} does not match",
-                cell.len, place.offset
-            );
-            return Err(io::Error::new(io::ErrorKind::InvalidData, damage));
-        }
+        cell.verify(crc32c::crc32c(&bytes), &place)?;
         Ok(bytes)
     }
 

@@ -8,6 +8,8 @@ pub mod grpc;
 pub mod http;
 mod outcomes;
 pub mod proto;
+mod results;
 mod sse;
 
 pub use dispatch::{DEFAULT_TIMEOUT, EdgeRouter, NativeApi, NativeResponse};
+pub use results::LargeResults;

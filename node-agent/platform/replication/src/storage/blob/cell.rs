@@ -1,9 +1,12 @@
 //! What the clones of a large blob share: its checksum, and where its bytes are.
 
 use std::fs::File;
+use std::io::{self, IoSliceMut};
+use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rustix::io::{ReadWriteFlags, preadv2};
 
 /// A blob of up to this size stays in memory, where its place would take a third as much.
 pub(super) const SMALL_BYTES_MAX: usize = 256;
@@ -32,7 +35,36 @@ pub(super) struct Place {
     pub(super) offset: u64,
 }
 
+impl Place {
+    /// Fills `buffer`. This may block on the disk.
+    pub(super) fn read(&self, buffer: &mut [u8]) -> io::Result<()> {
+        self.file.read_exact_at(buffer, self.offset)
+    }
+
+    /// Fills `buffer` from the page cache, or fails.
+    pub(super) fn read_cached(&self, buffer: &mut [u8]) -> io::Result<()> {
+        let wanted = buffer.len();
+        let buffers = &mut [IoSliceMut::new(buffer)];
+        match preadv2(&self.file, buffers, self.offset, ReadWriteFlags::NOWAIT)? == wanted {
+            true => Ok(()),
+            false => Err(io::ErrorKind::WouldBlock.into()),
+        }
+    }
+}
+
 impl Cell {
+    /// Checks the checksum of what was read at `place`.
+    pub(super) fn verify(&self, crc: u32, place: &Place) -> io::Result<()> {
+        if crc == self.crc {
+            return Ok(());
+        }
+        let damage = format!(
+            "the checksum of {} bytes at {} does not match",
+            self.len, place.offset
+        );
+        Err(io::Error::new(io::ErrorKind::InvalidData, damage))
+    }
+
     /// `None` for bytes that stay in memory.
     pub(super) fn of(bytes: &[u8], copies: impl FnOnce() -> Copies) -> Option<Arc<Self>> {
         let len = u32::try_from(bytes.len())

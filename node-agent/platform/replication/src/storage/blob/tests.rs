@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt as _;
 
 use bytes::Bytes;
+use futures::StreamExt as _;
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use wal::Wal;
 
 use super::cell::CACHED_BYTES_MAX;
+use super::pieces::PIECE_BYTES;
 use super::recent::RecentBlobs;
 use super::scope::Counted;
 use super::spill::Spill;
@@ -157,6 +159,26 @@ fn flipped_byte_of_a_blob_fails_its_read() {
         blob.read_checked().unwrap_err().kind(),
         io::ErrorKind::InvalidData
     );
+}
+
+#[tokio::test]
+async fn pieces_of_a_blob_are_its_bytes_and_a_flipped_byte_withholds_the_last() {
+    let (mut store, mut bytes) = (Store::new(), vec![0; 2 * PIECE_BYTES + 1]);
+    StdRng::seed_from_u64(1).fill_bytes(&mut bytes);
+    store.put(&[(1, bytes.clone().into())]);
+    let (file, blob) = (store.compact(), &store.state[&1]);
+    file.sync_all().unwrap();
+    // The first read waits for the disk, and the second finds the page cache.
+    rustix::fs::fadvise(&*file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    for blob in [blob, blob, &Blob::from(&bytes[..])] {
+        let pieces: Vec<_> = blob.clone().pieces().collect().await;
+        assert!(pieces.len() == 3 && pieces.concat() == bytes);
+    }
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, 100).unwrap();
+    file.write_all_at(&[!byte[0]], 100).unwrap();
+    let pieces: Vec<_> = blob.clone().pieces_checked().collect().await;
+    assert!(matches!(pieces[..], [Ok(_), Ok(_), Err(_)]));
 }
 
 #[tokio::test]

@@ -210,6 +210,11 @@ impl CacheOrigin {
         }
     }
 
+    async fn send_answer(&self, answer: ApiResponse, reserved: Reserved, parts: &Parts) {
+        let part = ForwardedPart::Answer(Value::from(&bounded_json(answer)[..]));
+        self.send_part(&part, reserved, parts).await;
+    }
+
     /// Streams the requested keys or changes to an edge cache, for up to [`FEED_DURATION`].
     async fn feed(&self, mut request: FeedRequest, parts: &Parts) {
         let refuse = async |why: &str| parts.send(Err(AskError(why.to_owned()))).await.is_ok();
@@ -295,9 +300,13 @@ impl CacheOrigin {
         let performed = performing.await;
         self.api.record(label, &performed, began.elapsed());
         match performed {
-            Ok((NativeResponse::Answer(answer), reserved)) => {
-                let part = ForwardedPart::Answer(Value::from(&bounded_json(answer)[..]));
-                self.send_part(&part, reserved, parts).await;
+            Ok((NativeResponse::Answer(answer), reserved)) => self.send_answer(answer, reserved, parts).await,
+            Ok((NativeResponse::Results(results), reserved)) => {
+                let answer = match results.bytes() > PART_BYTES_MAX {
+                    true => results.without_values(),
+                    false => results.loaded().await,
+                };
+                self.send_answer(answer, reserved, parts).await;
             }
             // An edge cache lists its own outbox, and never forwards this operation.
             Ok((NativeResponse::Outbox(_), _)) => {}

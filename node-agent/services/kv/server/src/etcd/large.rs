@@ -51,9 +51,8 @@ impl<'a> KeyValue<'a> {
         for (tag, number) in (2..).zip(self.numbers) {
             out.number(tag, number);
         }
-        if let Some(value) = self.value.filter(|value| !value.is_empty()) {
-            out.begin(5, value.len());
-            out.share_stored(value);
+        if let Some(value) = self.value {
+            out.stored_value(5, value);
         }
         out.number(6, self.lease);
     }

@@ -105,9 +105,8 @@ impl Maintenance for EtcdService {
         let caller = self.begin(request.metadata()).await?;
         check_administrator(&caller)?;
         let (now_ms, barrier) = (self.replica().unix_ms(), self.handles.reads.barrier());
-        let fetched = barrier
-            .fetch(caller.deadline, SnapshotContents::of, SnapshotContents::memory)
-            .await;
+        let memory = |contents: &SnapshotContents| contents.memory(self.handles.limits.value_bytes_max());
+        let fetched = barrier.fetch(caller.deadline, SnapshotContents::of, memory).await;
         let Fetched {
             value: contents,
             revision,

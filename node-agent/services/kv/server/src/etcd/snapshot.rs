@@ -36,9 +36,9 @@ impl SnapshotContents {
         }
     }
 
-    /// Bytes that the file keeps from being freed until it is sent.
-    pub(crate) const fn memory(&self) -> usize {
-        self.memory
+    /// Bytes that the file takes, or keeps from being freed, until it is sent.
+    pub(crate) const fn memory(&self, value_bytes_max: usize) -> usize {
+        self.memory + VALUES_HELD * value_bytes_max
     }
 
     /// Sorts and measures all keys, which takes long. A key with a TTL of its own is given a lease, because etcd has no other
@@ -86,8 +86,10 @@ impl SnapshotContents {
     }
 }
 
-/// Chunks, usually of 64 KiB, that are encoded in one task. A slow client keeps this many in memory.
-const CHUNKS_AT_ONCE: usize = 4;
+/// A task encodes chunks until they have this size. A slow client keeps them in memory.
+const BATCH_BYTES: usize = 256 << 10;
+/// How many values a stream has in memory at most: two in chunks, the next one, and the copy that gRPC is sending.
+const VALUES_HELD: usize = 4;
 
 /// Streams a file whose chunks are read, encoded and hashed on the blocking thread pool. On the service's only thread, that
 /// work would delay every other request for as long as the client keeps reading.
@@ -96,7 +98,13 @@ pub(crate) fn chunks(
 ) -> impl Stream<Item = io::Result<Bytes>> {
     let batches = stream::try_unfold(file, |mut file| {
         base::blocking(move || {
-            let batch = Vec::from_iter(file.by_ref().take(CHUNKS_AT_ONCE));
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            while bytes < BATCH_BYTES
+                && let Some(chunk) = file.next()
+            {
+                bytes += chunk.as_ref().map_or(BATCH_BYTES, Bytes::len);
+                batch.push(chunk);
+            }
             (!batch.is_empty()).then_some((batch, file))
         })
     });
@@ -180,10 +188,10 @@ mod tests {
         let service = std::thread::current().id();
         let file = (0..10).map(move |number| {
             assert_ne!(std::thread::current().id(), service);
-            Ok(Bytes::from(vec![number]))
+            Ok(Bytes::from(vec![number; BATCH_BYTES / 3]))
         });
         let sent: Vec<_> = chunks(file).try_collect().await.unwrap();
-        assert_eq!(sent.concat(), Vec::from_iter(0..10));
+        assert!(sent.iter().map(|chunk| chunk[0]).eq(0..10));
     }
 
     #[test]

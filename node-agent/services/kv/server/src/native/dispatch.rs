@@ -12,6 +12,7 @@ use kv_core::{Change, KvState, NewLease, lines};
 use replication::Shutdown;
 
 use crate::native::outcomes;
+use crate::native::results::LargeResults;
 use crate::requests::access::{Grant, Level, TokenUse, ended_by};
 use crate::requests::budget::Reserved;
 use crate::requests::deadline::{CUT_OFF_TIMEOUT, Deadline, LEADER_CHECK_EVERY, now};
@@ -31,6 +32,8 @@ const OUTBOX_ROWS_MAX: usize = 200;
 pub enum NativeResponse {
     /// The response of most operations.
     Answer(ApiResponse),
+    /// The response of a transaction that has read many values.
+    Results(LargeResults),
     /// The contents of the outbox.
     Outbox(Outbox),
     /// The events of a watch or a subscription.
@@ -132,6 +135,7 @@ impl NativeApi {
                 let reply = reply.map_err(|refusal| self.doubting_lost_session(refusal, grant))?;
                 let bytes = match &reply {
                     NativeResponse::Answer(answer) => memory(answer),
+                    NativeResponse::Results(results) => memory(&results.outline) + results.bytes(),
                     NativeResponse::Outbox(outbox) => outbox.writes.iter().map(|write| write.key.len()).sum(),
                     NativeResponse::Events(_) => 0,
                 };
@@ -359,7 +363,9 @@ impl NativeApi {
                 new,
                 lifetime,
             } => write(Change::swap(key, old, new, lifetime)).await?,
-            Operation::Transact(transaction) => write(Change::Transact(transaction)).await?,
+            Operation::Transact(transaction) => {
+                return self.transact(Change::Transact(transaction), requester).await;
+            }
             Operation::GrantLease { ttl_ms } => {
                 write(Change::OpenLease(NewLease {
                     lease: 0,
@@ -421,6 +427,18 @@ impl NativeApi {
 
     async fn write(&self, change: Change, requester: Requester<'_>) -> Result<ApiResponse, Refusal> {
         outcomes::written(self.handles.writes.submit(&change, requester).await, &change).await
+    }
+
+    async fn transact(&self, change: Change, requester: Requester<'_>) -> Result<NativeResponse, Refusal> {
+        let mut result = self.handles.writes.submit(&change, requester).await;
+        if let Ok(outcome) = &mut result
+            && let Some(results) = LargeResults::of(outcome).await
+        {
+            return Ok(NativeResponse::Results(results));
+        }
+        outcomes::written(result, &change)
+            .await
+            .map(NativeResponse::Answer)
     }
 
     /// `get_last_log`: returns the lines of the client's copy of a log that no client has received yet. After a

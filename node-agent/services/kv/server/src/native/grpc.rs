@@ -135,6 +135,9 @@ impl GrpcService {
             (NativeResponse::Answer(answer), Some(reserved)) => Ok(streamed(
                 large::answer(answer.into()).holding(Some(self.eviction.hold(reserved))),
             )),
+            (NativeResponse::Results(results), reserved) => Ok(streamed(
+                large::results(results).holding(reserved.map(|reserved| self.eviction.hold(reserved))),
+            )),
             (NativeResponse::Outbox(_) | NativeResponse::Events(_), _) => Err(unexpected_response()),
         }
     }
@@ -146,7 +149,7 @@ impl GrpcService {
     ) -> Result<EventStream, Status> {
         match self.perform(request, asked).await?.0 {
             NativeResponse::Events(events) => Ok(events),
-            NativeResponse::Outbox(_) | NativeResponse::Answer(_) => Err(unexpected_response()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -316,7 +319,7 @@ impl Kv for GrpcService {
                 let hold = reserved.map(|reserved| self.eviction.hold(reserved));
                 Ok(streamed(Outgoing::of(&Json { json }).holding(hold)))
             }
-            (NativeResponse::Answer(_) | NativeResponse::Events(_), _) => Err(unexpected_response()),
+            _ => Err(unexpected_response()),
         }
     }
 

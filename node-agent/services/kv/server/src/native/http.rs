@@ -14,6 +14,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use kv_api::http::{body_bytes_max, head, is_json, read_body};
 use kv_api::{ApiResponse, Operation, Refusal};
 
+use crate::native::results::LargeResults;
 use crate::native::{NativeApi, NativeResponse, sse};
 use crate::requests::budget::{EvictionSignal, Reserved};
 use crate::requests::deadline::now;
@@ -93,6 +94,14 @@ fn encode(
     };
     let (status, kind, body) = match executed {
         NativeResponse::Events(stream) => return events(stream, eviction),
+        NativeResponse::Results(LargeResults { outline, values }) => {
+            // The length of a value's JSON is unknown until the value is read.
+            let mut response = streamed(stream::iter([json::results(&outline, values).holding(hold)]));
+            response
+                .headers_mut()
+                .insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+            return response;
+        }
         NativeResponse::Outbox(outbox) => (StatusCode::OK, JSON, Outgoing::from(outbox.to_json())),
         NativeResponse::Answer(answer) => match status(&answer) {
             StatusCode::OK if is_raw && answer.valid && hold.is_none() => {

@@ -141,7 +141,7 @@ pub(crate) fn failed(error: RequestError) -> Result<ApiResponse, Refusal> {
     }
 }
 
-async fn of(mut outcome: Outcome) -> ApiResponse {
+pub(super) async fn of(mut outcome: Outcome) -> ApiResponse {
     Blob::load_all(outcome.values_mut()).await;
     match &outcome {
         Outcome::Done { revision } => ApiResponse {

@@ -214,6 +214,7 @@ impl Front {
         let performed = self.0.native.execute(operation, terms, &grant, &until);
         match performed.await? {
             NativeResponse::Answer(answer) => Ok(answer),
+            NativeResponse::Results(results) => Ok(results.loaded().await),
             NativeResponse::Outbox(_) | NativeResponse::Events(_) => Ok(ApiResponse::default()),
         }
     }

@@ -15,8 +15,7 @@ use std::task::{Context, Poll, ready};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use futures::future::{BoxFuture, FutureExt as _};
-use futures::stream::{self, Stream, StreamExt as _};
+use futures::stream::{self, BoxStream, Stream, StreamExt as _};
 use kv_core::{Blob, Value};
 
 use crate::requests::budget::ReservationHold;
@@ -43,10 +42,8 @@ pub struct Outgoing {
 
 enum OutgoingPart {
     Value(Bytes, ValueEncoding),
-    /// A value of the store that is read from the disk when its turn comes.
-    Stored(Blob),
-    /// That value, while another thread waits for the disk.
-    Loading(BoxFuture<'static, Arc<[u8]>>),
+    /// Content that is read from the disk when its turn comes.
+    Later(BoxStream<'static, Outgoing>),
     /// Appends the next item of a list; returns `false` at the end.
     Items(Box<dyn FnMut(&mut Outgoing) -> bool + Send>),
 }
@@ -93,12 +90,9 @@ impl Outgoing {
         self.share_as(value, ValueEncoding::Raw);
     }
 
-    /// Appends a value of the store. One that is on the disk is not read yet, so a response of any size needs little memory.
-    pub fn share_stored(&mut self, value: &Blob) {
-        match value.is_on_disk() {
-            true => self.push(value.len(), OutgoingPart::Stored(value.clone())),
-            false => self.share(Value::from(value.read())),
-        }
+    /// Appends content that is produced only when it is sent. `bytes` is as in [`Outgoing::items`].
+    fn later(&mut self, bytes: usize, content: impl Stream<Item = Self> + Send + 'static) {
+        self.push(bytes, OutgoingPart::Later(content.boxed()));
     }
 
     fn share_as(&mut self, value: impl AsRef<[u8]> + Into<Bytes>, form: ValueEncoding) {
@@ -150,26 +144,33 @@ impl Outgoing {
         }
     }
 
+    fn prepend(&mut self, mut first: Self) {
+        first.end_tail();
+        first
+            .parts
+            .into_iter()
+            .rev()
+            .for_each(|part| self.parts.push_front(part));
+    }
+
     /// Continues encoding into `buffer`, and returns a chunk once one is full. At the end of the message, the remainder
     /// stays in `buffer`.
     fn poll_chunk(&mut self, buffer: &mut Vec<u8>, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let raw = |bytes| OutgoingPart::Value(Bytes::from_owner(bytes), ValueEncoding::Raw);
         while buffer.len() < CHUNK_BYTES {
             match self.parts.pop_front() {
                 None if self.tail.is_empty() => return Poll::Ready(None),
                 None => self.end_tail(),
-                Some(OutgoingPart::Stored(value)) => {
-                    let cached = value.try_read().map(raw);
-                    self.parts
-                        .push_front(cached.unwrap_or_else(|| OutgoingPart::Loading(value.load().boxed())));
-                }
-                Some(OutgoingPart::Loading(mut loading)) => {
-                    let Poll::Ready(bytes) = loading.poll_unpin(context) else {
-                        self.parts.push_front(OutgoingPart::Loading(loading));
+                Some(OutgoingPart::Later(mut content)) => match content.poll_next_unpin(context) {
+                    Poll::Ready(None) => {}
+                    Poll::Ready(Some(next)) => {
+                        self.parts.push_front(OutgoingPart::Later(content));
+                        self.prepend(next);
+                    }
+                    Poll::Pending => {
+                        self.parts.push_front(OutgoingPart::Later(content));
                         return Poll::Pending;
-                    };
-                    self.parts.push_front(raw(bytes));
-                }
+                    }
+                },
                 Some(OutgoingPart::Value(mut value, form)) => {
                     let is_shared = form == ValueEncoding::Raw && value.len() >= SHARED_BYTES_MIN;
                     if is_shared && !buffer.is_empty() {
@@ -193,11 +194,7 @@ impl Outgoing {
                     if item.parts.is_empty() {
                         *buffer = item.tail;
                     } else {
-                        item.end_tail();
-                        item.parts
-                            .into_iter()
-                            .rev()
-                            .for_each(|part| self.parts.push_front(part));
+                        self.prepend(item);
                     }
                 }
             }
@@ -209,7 +206,9 @@ impl Outgoing {
     #[cfg(test)]
     pub(crate) fn into_vec(self) -> Vec<u8> {
         let all = chunks(stream::iter([Ok::<_, ()>(self)])).map(Result::unwrap);
-        all.collect::<Vec<_>>().now_or_never().unwrap().concat()
+        futures::FutureExt::now_or_never(all.collect::<Vec<_>>())
+            .unwrap()
+            .concat()
     }
 
     fn held(&self, bytes: Bytes) -> Bytes {

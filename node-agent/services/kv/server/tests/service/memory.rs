@@ -15,6 +15,8 @@ use etcd_api::etcdserverpb::{
 };
 use futures::stream;
 use kv_core::{self as state, Change, Command, Outcome};
+use kv_server::native::proto::JsonRequest;
+use kv_server::native::proto::kv_client::KvClient as NativeClient;
 use kv_server::requests::peer::{self, PeerRequest, PeerResponse};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -100,6 +102,49 @@ async fn every_member_answers_the_large_reads_of_a_change() {
         assert!(!refused.valid() && refused.value() == value(4));
         eventually("all room is given back", async || taken(&group, member) == 0).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transaction_that_reads_megabytes_returns_each_value_by_http_and_grpc() {
+    let group = filled().await;
+    let gets = (0..3 * KEYS).map(|number| json!({"get": format!("k/{:02}", number % (KEYS + 1))}));
+    let steps = [json!({"set": "mark", "value": ""})].into_iter().chain(gets);
+    let steps = json!({"then": Vec::from_iter(steps)}).to_string();
+    let found = (0..3 * KEYS).map(|number| Some(number % (KEYS + 1)).filter(|number| *number < KEYS));
+    let expected = Vec::from_iter(
+        [None]
+            .into_iter()
+            .chain(found)
+            .map(|key| key.map(value).unwrap_or_default()),
+    );
+
+    let done = group.ask(1, "POST", "/v1/txn", &steps).await;
+    let rows = done.json["results"].as_array().unwrap();
+    assert!(
+        done.valid()
+            && rows
+                .iter()
+                .map(|row| row["value"].as_str().unwrap())
+                .eq(&expected)
+    );
+    assert_eq!(rows[1 + KEYS]["valid"], false);
+
+    let request = JsonRequest {
+        json: steps,
+        ..JsonRequest::default()
+    };
+    let done = NativeClient::new(channel(&group, 1).await)
+        .transact(request)
+        .await
+        .unwrap();
+    assert!(
+        done.into_inner()
+            .results
+            .iter()
+            .map(|row| &row.value)
+            .eq(&expected)
+    );
+    eventually("all room is given back", async || taken(&group, 1) == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

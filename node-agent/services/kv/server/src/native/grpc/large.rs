@@ -6,6 +6,7 @@ use std::mem;
 use prost::Message as _;
 
 use crate::native::proto::{Answer, Change, Message, WatchResponse};
+use crate::native::results::LargeResults;
 use crate::requests::watches::Changes;
 use crate::transport::outgoing::Outgoing;
 use crate::transport::outgoing::protobuf::{field_len, value_len};
@@ -27,6 +28,19 @@ pub(super) fn answer(mut answer: Answer) -> Outgoing {
     for mut entry in entries {
         let value = mem::take(&mut entry.value);
         nested(19, &entry, (3, value), &mut out);
+    }
+    out
+}
+
+/// Encodes the `Answer` of a transaction.
+pub(super) fn results(LargeResults { outline, values }: LargeResults) -> Outgoing {
+    let mut answer = Answer::from(outline);
+    let rows = mem::take(&mut answer.results);
+    let mut out = Outgoing::of(&answer);
+    for (row, value) in rows.iter().zip(&values) {
+        out.begin(11, row.encoded_len() + value_len(3, value.len()));
+        out.fields(row);
+        out.stored_value(3, value);
     }
     out
 }

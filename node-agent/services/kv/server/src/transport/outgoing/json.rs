@@ -2,7 +2,9 @@
 
 use std::mem;
 
+use futures::stream;
 use kv_api::{ApiResponse, Row, Value};
+use kv_core::Blob;
 
 use super::{Outgoing, ValueEncoding};
 
@@ -18,18 +20,37 @@ pub fn answer(mut answer: ApiResponse) -> Outgoing {
     let mut values = vec![mem::take(&mut answer.value)];
     values.extend(rows.map(|row| mem::take(&mut row.value)));
     let mut out = Outgoing::default();
-    fill(&answer, values, &mut out);
+    fill(&answer, values, &mut out, write_value);
+    out
+}
+
+/// Encodes a response whose only list is `results`, which lack these values. It reads one value at a time, and has no length.
+pub fn results(outline: &ApiResponse, values: Vec<Blob>) -> Outgoing {
+    let read = async |value: Blob| {
+        let mut out = Outgoing::default();
+        write_value(value.load().await.into(), &mut out);
+        out
+    };
+    let (mut out, values) = (Outgoing::default(), [Blob::default()].into_iter().chain(values));
+    fill(outline, values, &mut out, |value, out| {
+        out.later(0, stream::once(read(value)))
+    });
     out
 }
 
 /// Appends a row.
 pub fn row(mut row: Row, out: &mut Outgoing) {
     let value = mem::take(&mut row.value);
-    fill(&row, [value], out);
+    fill(&row, [value], out, write_value);
 }
 
 /// Appends `outline`, replacing its placeholders with `values`.
-fn fill(outline: &impl serde::Serialize, values: impl IntoIterator<Item = Value>, out: &mut Outgoing) {
+fn fill<V>(
+    outline: &impl serde::Serialize,
+    values: impl IntoIterator<Item = V>,
+    out: &mut Outgoing,
+    write: impl Fn(V, &mut Outgoing),
+) {
     let outline = serde_json::to_string(outline).expect("strings and numbers always serialise");
     let mut values = values.into_iter();
     for text in outline.split(EMPTY) {
@@ -37,14 +58,18 @@ fn fill(outline: &impl serde::Serialize, values: impl IntoIterator<Item = Value>
         let Some(value) = values.next() else {
             return;
         };
-        let (form, end) = match str::from_utf8(value.as_ref()) {
-            Ok(_) => (ValueEncoding::Escaped, r#"""#),
-            Err(_) => (ValueEncoding::Base64, r#"","encoding":"base64""#),
-        };
-        out.put(br#""value":""#);
-        out.share_as(value, form);
-        out.put(end.as_bytes());
+        write(value, out);
     }
+}
+
+fn write_value(value: Value, out: &mut Outgoing) {
+    let (form, end) = match str::from_utf8(value.as_ref()) {
+        Ok(_) => (ValueEncoding::Escaped, r#"""#),
+        Err(_) => (ValueEncoding::Base64, r#"","encoding":"base64""#),
+    };
+    out.put(br#""value":""#);
+    out.share_as(value, form);
+    out.put(end.as_bytes());
 }
 
 /// The letter of a byte's escape sequence (RFC 8259 §7); `None` if the byte needs no escape.

@@ -11,6 +11,7 @@ use futures::stream::{self, BoxStream, Stream, StreamExt as _};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use hyper::header::HeaderMap;
+use kv_core::{Blob, Value};
 use parking_lot::Mutex;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
@@ -54,6 +55,17 @@ impl Outgoing {
         if !value.as_ref().is_empty() {
             self.begin(tag, value.as_ref().len());
             self.share(value);
+        }
+    }
+
+    /// Like [`Outgoing::value`], for a value of the store. One that is on the disk is read while it is sent, so a client needs
+    /// memory for only one piece of it.
+    pub fn stored_value(&mut self, tag: u32, value: &Blob) {
+        if value.is_on_disk() {
+            self.begin(tag, value.len());
+            self.later(value.len(), value.clone().pieces().map(Self::from));
+        } else {
+            self.value(tag, Value::from(value.read()));
         }
     }
 
