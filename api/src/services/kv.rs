@@ -96,6 +96,7 @@ options! {
 
         /// Space for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0
         /// means a quarter of a stated `storageBytesMax`, or else 64Mi, and less where memory is short. Capped at 8Gi.
+        /// Deleted values do not count.
         [live]
         history_bytes_max: Bytes = Bytes(0);
 

@@ -701,7 +701,7 @@ spec:
                     x-kubernetes-list-type: set
                   historyBytesMax:
                     default: '0'
-                    description: 'Space for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0 means a quarter of a stated `storageBytesMax`, or else 64Mi, and less where memory is short. Capped at 8Gi. Default: 0.'
+                    description: 'Space for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0 means a quarter of a stated `storageBytesMax`, or else 64Mi, and less where memory is short. Capped at 8Gi. Deleted values do not count. Default: 0.'
                     maxLength: 15
                     minimum: 0
                     pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
