@@ -77,6 +77,18 @@ fn is_whole(listed: &RangeResponse) -> bool {
         .eq((0..KEYS).map(value))
 }
 
+/// Posts to a member, and returns the response's body. HTTP/1.0 has no chunks: the body ends with the connection.
+async fn post(group: &Group, path: &str, body: &str) -> String {
+    let (mut stream, mut response) = (connect(group.address(1)).await, String::new());
+    let request = format!(
+        "POST {path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.write_all(request.as_bytes()).await.unwrap();
+    within(path, stream.read_to_string(&mut response)).await.unwrap();
+    response.split_once("\r\n\r\n").unwrap().1.to_owned()
+}
+
 /// Bytes of a member's budget of responses that are taken.
 fn taken(group: &Group, number: usize) -> usize {
     let metrics = group.metrics(number);
@@ -118,10 +130,11 @@ async fn transaction_that_reads_megabytes_returns_each_value_by_http_and_grpc() 
             .map(|key| key.map(value).unwrap_or_default()),
     );
 
-    let done = group.ask(1, "POST", "/v1/txn", &steps).await;
-    let rows = done.json["results"].as_array().unwrap();
+    let done: serde_json::Value =
+        serde_json::from_str(&post(&group, "/v1/txn?blocking=true", &steps).await).unwrap();
+    let rows = done["results"].as_array().unwrap();
     assert!(
-        done.valid()
+        done["valid"] == true
             && rows
                 .iter()
                 .map(|row| row["value"].as_str().unwrap())
@@ -189,19 +202,7 @@ async fn a_transaction_that_reads_too_much_is_refused_and_changes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gateway_streams_a_large_list() {
     let group = filled().await;
-    let mut stream = connect(group.address(1)).await;
-    let body = etcd_api::json::write(&list());
-    // HTTP/1.0 has no chunks: the body ends with the connection.
-    let request = format!(
-        "POST /v3/kv/range HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    within("the list", stream.read_to_string(&mut response))
-        .await
-        .unwrap();
-    let (_, body) = response.split_once("\r\n\r\n").unwrap();
+    let body = post(&group, "/v3/kv/range", &etcd_api::json::write(&list())).await;
     assert!(is_whole(&etcd_api::json::read(body.as_bytes()).unwrap()));
 }
 
