@@ -117,6 +117,7 @@ async fn extract(machine: &Machine, copy: String, terms: RequestOptions, within:
         let extract = Operation::Extract {
             server: SERVER.into(),
             log: Value::from(copy.as_str()),
+            position: kv_api::LogPosition::Unknown,
             whole_lines: false,
         };
         Box::pin(async move { inside.front.perform(extract, &terms).await })
@@ -181,9 +182,9 @@ fn copy(world: &World, rng: &mut StdRng) -> LogCopy {
     }
 }
 
-/// Records the lines that a response hands out. A timeout hands out none.
+/// Records the lines that a response hands out. A timeout hands out none, nor does a truncated copy that cannot be placed.
 fn take(world: &World, LogCopy { lacks, lines }: &LogCopy, answer: &ApiResponse, who: &str) {
-    if answer.timeout {
+    if answer.timeout || (*lacks > 0 && answer.reason.is_some()) {
         return;
     }
     let start = answer.start.and_then(|start| usize::try_from(start).ok());

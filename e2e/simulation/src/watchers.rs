@@ -1,5 +1,5 @@
 //! Watchers of all keys. Each must receive every change exactly once and in revision order, at whichever member it
-//! resumes. Once a client has used etcd's API, changes that were made together share a revision.
+//! resumes. Changes that were made together share a revision.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

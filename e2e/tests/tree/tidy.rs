@@ -98,7 +98,7 @@ const ARROWS: &str = "
     etcd-clients: etcd-api linearizability;
     simulation: etcd-clients kv-api kv-core kv-server linearizability net replication wal;
     counter: backup cli member net operator-api replication + e2e;
-    e2e: admin-client etcd-clients linearizability operator-api + net;
+    e2e: admin-client etcd-clients linearizability operator-api + kv-client net;
     bench: e2e etcd-api operator-api;
 ";
 

@@ -18,7 +18,7 @@ use base::printable;
 use cli::output;
 use cli::table::last_column;
 use cli::target::Target;
-use kv_client::{CallOptions, Client, KvResponse};
+use kv_client::{CallOptions, Client, KvResponse, LogPosition};
 use member::service::{Invocation, Job};
 
 use command::{Command, Hold, HoldArgs, Lease};
@@ -130,9 +130,7 @@ async fn execute(args: Args) -> anyhow::Result<ExitCode> {
             let json = json.context("the transaction is not valid UTF-8")?;
             client.transact(&json, terms).await
         }
-        Command::Extract { server, whole_lines } => {
-            client.extract(server, stdin()?, *whole_lines, terms).await
-        }
+        Command::Extract(copy) => extract(&client, copy, terms).await?,
         Command::Lease { command } => lease(&client, command, terms).await,
         Command::Swap {
             key,
@@ -279,6 +277,23 @@ async fn hold(client: &Client, command: &Hold, args: &Args) -> anyhow::Result<Ex
     }
 }
 
+/// The outer error is one of the input.
+async fn extract(
+    client: &Client,
+    copy: &command::ExtractArgs,
+    terms: CallOptions,
+) -> anyhow::Result<Result<KvResponse, kv_client::Error>> {
+    let position = LogPosition::new(copy.file.as_deref().map(Into::into), copy.timestamps, copy.offset)?;
+    Ok(match position {
+        LogPosition::Unknown => {
+            client
+                .extract(&copy.server, stdin()?, copy.whole_lines, terms)
+                .await
+        }
+        position => client.extract_at(&copy.server, stdin()?, position, terms).await,
+    })
+}
+
 /// Which part of a response is printed without `--json`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Printed {
@@ -322,6 +337,17 @@ fn report(answer: &KvResponse, part: Printed, json: bool) -> anyhow::Result<Exit
     }
     let code = code(answer);
     if !json {
+        if let Some(reason) = &answer.reason {
+            writeln!(
+                output::stderr(),
+                "quorate-agent: no lines were extracted: {reason}"
+            )?;
+        } else if answer.gap {
+            writeln!(
+                output::stderr(),
+                "quorate-agent: lines before this copy may not have been extracted"
+            )?;
+        }
         match (code, answer.ticket) {
             (EXIT_TIMEOUT, _) => writeln!(
                 output::stderr(),

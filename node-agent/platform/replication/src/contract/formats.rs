@@ -7,7 +7,7 @@
 //! never decrease.
 
 /// The newest format of log entries and snapshots that this build reads.
-pub const LOG_FORMAT: u32 = 18;
+pub const LOG_FORMAT: u32 = 19;
 
 /// The format that every member and edge cache must read. A leader commits it before it serves, so a service may use all
 /// features up to this format. Stored data of older formats still opens.

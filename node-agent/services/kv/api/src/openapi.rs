@@ -74,7 +74,7 @@ const REQUIRED: [(&str, &str, &str); 5] = [
 ];
 
 /// The shared responses with a status other than 200.
-const RESPONSES: [(&str, &str); 14] = [
+const RESPONSES: [(&str, &str); 16] = [
     (
         "Remembered",
         "The member queued the write on its disk as an offline write. A quorum commits it later, once and in order.",
@@ -95,6 +95,14 @@ const RESPONSES: [(&str, &str); 14] = [
         "The request has no body. An empty value needs `Content-Length: 0`.",
     ),
     ("TooLarge", "The body, or a value in it, is too large."),
+    (
+        "KeyReused",
+        "The `Idempotency-Key` belongs to a different request. Nothing was changed.",
+    ),
+    (
+        "KeysFull",
+        "The store has no room for another `Idempotency-Key` now. Retry later with the same key.",
+    ),
     ("Busy", "This member is temporarily unavailable."),
     (
         "TimedOut",
@@ -238,7 +246,6 @@ fn described(operation: &Operation, path: &str, id: &str, summary: &str) -> Valu
             "application/json",
             json!({"$ref": "#/components/schemas/Transaction"}),
         ),
-        Operation::Extract { .. } => ("text/plain", json!({"type": "string"})),
         _ => ("application/octet-stream", binary()),
     };
     described["requestBody"] = json!({"required": true, "content": {kind: {"schema": schema}}});
@@ -257,7 +264,7 @@ fn taken(operation: &Operation) -> Vec<&'static str> {
         Operation::Watch { .. } => vec!["from", "exact", "lastEventId"],
         Operation::Entries { .. } => vec!["from", "limit"],
         Operation::Reply { .. } => vec!["replyToken"],
-        Operation::Extract { .. } => vec!["wholeLines", "raw"],
+        Operation::Extract { .. } => vec!["file", "timestamps", "offset", "wholeLines", "raw"],
         _ => Vec::new(),
     };
     if matches!(
@@ -278,7 +285,7 @@ fn taken(operation: &Operation) -> Vec<&'static str> {
         taken.extend(["blocking", "timeoutMs"]);
     }
     if operation.repeats() == RetrySafety::ByNumber {
-        taken.extend(["session", "seq", "first", "floor"]);
+        taken.extend(["idempotencyKey", "session", "seq", "first", "floor"]);
     }
     taken
 }
@@ -310,6 +317,8 @@ fn responses(operation: &Operation, parameters: &[&str]) -> Value {
         ("410", "NobodyWaits", is_reply),
         ("411", "NoLength", is_set),
         ("413", "TooLarge", has_body),
+        ("422", "KeyReused", is_change),
+        ("429", "KeysFull", is_change),
         ("503", "Busy", !matches!(operation, Operation::Outbox)),
         ("504", "TimedOut", takes("blocking")),
         (
@@ -390,6 +399,12 @@ fn parameters() -> Map<String, Value> {
         "description": "The last revision that the client received on an earlier connection. It takes precedence over `from`.",
     });
     listed.insert("lastEventId".to_owned(), last_event_id);
+    let idempotency_key = json!({
+        "name": "Idempotency-Key", "in": "header",
+        "schema": {"type": "string", "minLength": 1, "maxLength": crate::idempotency::IDEMPOTENCY_KEY_BYTES_MAX},
+        "description": "A unique text, such as a UUID. For at least ten minutes, retries with the same key are applied only once.",
+    });
+    listed.insert("idempotencyKey".to_owned(), idempotency_key);
     listed
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{KEY_BYTES_MAX, Refusal, Transaction, Value};
+use crate::{KEY_BYTES_MAX, LogPosition, Refusal, Transaction, Value};
 
 /// The longest timeout in milliseconds: one hour. Clients that want to wait longer use `blocking`.
 pub const TIMEOUT_MS_MAX: u64 = 3_600_000;
@@ -172,7 +172,9 @@ pub enum Operation {
         server: Arc<str>,
         /// The copy of the log.
         log: Value,
-        /// Whether to leave an unterminated last line for a later call.
+        /// Where the copy lies in the log.
+        position: LogPosition,
+        /// Whether to leave an unterminated last line for a later call. With a position, it always is.
         whole_lines: bool,
     },
 }
@@ -299,18 +301,18 @@ pub struct RequestOptions {
 }
 
 impl RequestOptions {
-    /// Sets the request ID. `floor` and `first` must already be set.
+    /// Sets the request ID. `floor` must already be set.
     ///
     /// # Errors
-    /// If only one of `session` and `seq` is given, or if `floor` or `first` is set without them.
+    /// If only one of `session` and `seq` is given, or if `floor` is set without them.
     pub fn numbered(mut self, session: Option<u64>, seq: Option<u64>) -> Result<Self, Refusal> {
         self.request = match (session, seq) {
             (Some(session), Some(seq)) => Some(Ticket { session, seq }),
             // Generated clients also send parameters that have their default value.
-            (None, None) if self.floor == 0 && !self.first => None,
+            (None, None) if self.floor == 0 => None,
             _ => {
                 return Err(Refusal::bad(
-                    "`session` and `seq` must go together, and `floor` and `first` are allowed only with them",
+                    "`session` and `seq` must go together, and `floor` is allowed only with them",
                 ));
             }
         };

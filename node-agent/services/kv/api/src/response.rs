@@ -31,6 +31,9 @@ pub struct ApiResponse {
     /// The revision at which the value was written or the change was applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
+    /// What has become of a write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub write: Option<WriteStatus>,
     /// Whether the value comes from an offline write that this member queued and no quorum has committed yet.
     #[serde(skip_serializing_if = "is_false")]
     pub remembered: bool,
@@ -49,6 +52,9 @@ pub struct ApiResponse {
     /// Whether log lines may be missing, because the copy does not continue what was extracted before.
     #[serde(skip_serializing_if = "is_false")]
     pub gap: bool,
+    /// Why no lines were extracted from a copy of a log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// Number of lines in the caller's copy of the log that precede the extracted ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<u64>,
@@ -93,7 +99,46 @@ pub struct ApiResponse {
     pub error: Option<String>,
 }
 
+/// What has become of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[serde(rename_all = "lowercase")]
+pub enum WriteStatus {
+    /// A majority has it on disk.
+    Applied,
+    /// It is an offline write on this member's disk, and a quorum commits it later.
+    Queued,
+    /// It has changed nothing, and never will.
+    Never,
+    /// It may or may not be applied.
+    Unknown,
+}
+
+impl WriteStatus {
+    /// The name that responses use.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Applied => "applied",
+            Self::Queued => "queued",
+            Self::Never => "never",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
 impl ApiResponse {
+    /// Sets `write` from the other fields of the response to a write.
+    pub const fn mark_as_write(&mut self) {
+        self.write = Some(match self {
+            Self { unknown: true, .. } => WriteStatus::Unknown,
+            Self { remembered: true, .. } => WriteStatus::Queued,
+            // A transaction whose comparisons fail runs its other branch.
+            Self { valid: true, .. } | Self { results: Some(_), .. } => WriteStatus::Applied,
+            _ => WriteStatus::Never,
+        });
+    }
+
     /// Serializes the response as JSON.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
@@ -123,8 +168,6 @@ const fn is_false(value: &bool) -> bool {
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum RequestOutcome {
-    /// The request was queued as an offline write and lost a conflict.
-    Dropped,
     /// The request was applied.
     Done,
     /// The request changed nothing, because its condition did not hold.
@@ -142,7 +185,6 @@ impl RequestOutcome {
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
-            Self::Dropped => "dropped",
             Self::Done => "done",
             Self::Differs => "differs",
             Self::Cancelled => "cancelled",

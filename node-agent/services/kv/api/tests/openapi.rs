@@ -149,7 +149,7 @@ fn every_route_is_described_and_every_description_is_served() {
 
 /// Every query parameter with a value that is not its default, and with the parameters that it needs beside
 /// it.
-const PARAMETERS: [(&str, &str); 17] = [
+const PARAMETERS: [(&str, &str); 20] = [
     ("consistent", "consistent=false"),
     ("blocking", "blocking=true"),
     ("timeoutMs", "timeoutMs=5"),
@@ -159,6 +159,9 @@ const PARAMETERS: [(&str, &str); 17] = [
     ("floor", "session=1&seq=1&floor=1"),
     ("raw", "raw=true"),
     ("wholeLines", "wholeLines=true"),
+    ("file", "file=f&offset=1"),
+    ("timestamps", "timestamps=true"),
+    ("offset", "file=f&offset=1"),
     ("prefix", "prefix=p"),
     ("after", "after=a"),
     ("limit", "limit=1"),
@@ -259,6 +262,8 @@ fn every_field_of_an_answer_is_described() {
         value: (&[0xff][..]).into(),
         revision: Some(1),
         remembered: true,
+        write: Some(kv_api::WriteStatus::Applied),
+        reason: Some(String::new()),
         unknown: true,
         ticket: Some(Ticket { session: 1, seq: 1 }),
         session: Some(1),

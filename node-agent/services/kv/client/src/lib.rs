@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-pub use kv_api::{RequestOutcome as Outcome, Ticket};
+pub use kv_api::{LogPosition, RequestOutcome as Outcome, Ticket, WriteStatus};
 pub use lease::KeptLease;
 pub use queue::{HeldLock, Leaders};
 pub use response::{Entry, KvResponse, Row};

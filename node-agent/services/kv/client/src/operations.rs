@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_api::http::transaction;
-use kv_api::{LIMIT, Operation, Refusal};
+use kv_api::{LIMIT, LogPosition, Operation, Refusal};
 
 use crate::response::KvResponse;
 use crate::{CallOptions, Client, Error, Lifetime, Ticket};
@@ -168,7 +168,28 @@ impl Client {
         let extract = Operation::Extract {
             server: server.into(),
             log: log.as_ref().into(),
+            position: LogPosition::Unknown,
             whole_lines,
+        };
+        self.perform(extract, terms).await
+    }
+
+    /// Like [`Client::extract`], for a copy with a position. It may be late, truncated, or from a rotated file.
+    ///
+    /// # Errors
+    /// If a member rejects the request.
+    pub async fn extract_at(
+        &self,
+        server: &str,
+        log: impl AsRef<[u8]>,
+        position: LogPosition,
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
+        let extract = Operation::Extract {
+            server: server.into(),
+            log: log.as_ref().into(),
+            position,
+            whole_lines: true,
         };
         self.perform(extract, terms).await
     }

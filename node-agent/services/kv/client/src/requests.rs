@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kv_api::http::Call;
-use kv_api::{Operation, RequestOutcome, RetrySafety, Ticket};
+use kv_api::{Operation, RetrySafety, Ticket};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::response::KvResponse;
@@ -169,7 +169,7 @@ impl Client {
             failures += 1;
             if wait.is_over() {
                 return match last {
-                    _ if was_sent => Ok(Some(self.settle(number.ticket).await)),
+                    _ if was_sent => Ok(Some(self.settle(operation, &copy, number.ticket).await)),
                     Some(reason) => Err(Error::Unreachable(reason)),
                     None => Ok(Some(KvResponse::timed_out())),
                 };
@@ -205,26 +205,31 @@ impl Client {
         }
     }
 
-    /// Resolves an unknown outcome by cancelling the request. The response says either that the request was already
-    /// applied, or that it never will be.
-    async fn settle(&self, ticket: Ticket) -> KvResponse {
-        let terms = CallOptions::default().within(SETTLE_TIMEOUT);
-        let cancelled = self.read(&Operation::Cancel { ticket }, terms).await;
-        match cancelled {
-            Ok(answer)
-                if matches!(
-                    answer.outcome,
-                    Some(RequestOutcome::Done | RequestOutcome::Differs)
-                ) =>
-            {
-                KvResponse {
-                    outcome: None,
-                    ..answer
+    /// Resolves an unknown outcome by sending the request again without any time. The member then cancels it unless it has
+    /// been applied. A cancellation by this client would not return the lines that an extraction has consumed.
+    async fn settle(
+        &self,
+        operation: &Operation,
+        terms: &kv_api::RequestOptions,
+        ticket: Ticket,
+    ) -> KvResponse {
+        let terms = kv_api::RequestOptions {
+            timeout: Some(Duration::ZERO),
+            first: false,
+            ..*terms
+        };
+        let (until, mut failures) = (Instant::now() + SETTLE_TIMEOUT, 0);
+        while Instant::now() < until {
+            match self.attempt(operation, &terms, Some(until)).await {
+                SendResult::Answer(answer) => return answer,
+                SendResult::NotReached(_) | SendResult::InDoubt(_) | SendResult::Refused(503 | 504, _) => {
+                    failures += 1
                 }
+                SendResult::Refused(..) | SendResult::Forgotten(..) => break,
             }
-            Ok(answer) if answer.outcome == Some(RequestOutcome::Cancelled) => KvResponse::timed_out(),
-            _ => KvResponse::unknown(ticket),
+            self.pause(failures).await;
         }
+        KvResponse::unknown(ticket)
     }
 
     /// Allocates the request ID for a write, and opens a session if there is none.

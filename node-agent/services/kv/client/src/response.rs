@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use kv_api::{RequestOutcome, Ticket};
+use kv_api::{RequestOutcome, Ticket, WriteStatus};
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
@@ -29,6 +29,9 @@ pub struct KvResponse {
     /// Whether the value comes from an offline write that the member queued and no quorum has committed yet.
     #[serde(default, skip_serializing_if = "is_false")]
     pub remembered: bool,
+    /// What has become of a write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write: Option<WriteStatus>,
     /// Whether the outcome of the request is not known yet.
     #[serde(default, skip_serializing_if = "is_false")]
     pub unknown: bool,
@@ -57,6 +60,9 @@ pub struct KvResponse {
     /// Whether log lines may be missing, because the copy does not continue what was extracted before.
     #[serde(default, skip_serializing_if = "is_false")]
     pub gap: bool,
+    /// Why no lines were extracted from a copy of a log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// The number of the appended entry, or of the journal's last entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
@@ -106,6 +112,7 @@ impl KvResponse {
     pub(crate) fn timed_out() -> Self {
         Self {
             timeout: true,
+            write: Some(WriteStatus::Never),
             ..Self::default()
         }
     }
@@ -113,6 +120,7 @@ impl KvResponse {
     pub(crate) fn unknown(ticket: Ticket) -> Self {
         Self {
             unknown: true,
+            write: Some(WriteStatus::Unknown),
             ticket: Some(ticket),
             ..Self::default()
         }

@@ -43,7 +43,7 @@ impl KvState {
                     true => Outcome::Declined(Declined::Auth(AuthError::Anonymous)),
                     false => self.apply_change(at, owner, change),
                 };
-                self.sessions.record(session, seq, owner, &outcome);
+                self.sessions.record(attempt, &outcome, at.unix_ms);
                 outcome
             }
         }
@@ -100,7 +100,9 @@ impl KvState {
             Change::Compact { revision } => self.compact(revision),
             Change::Append { journal, value } => self.append(at, journal, value),
             Change::RemoveJournal { journal } => self.remove_journal(&journal),
-            Change::Extract { server, digests } => self.logs.extract(&server, &digests),
+            Change::Extract { server, digests } => self.extract(&server, &digests),
+            Change::ExtractAt { server, coverage } => self.extract_at(server, &coverage),
+            Change::BeginFormat19 => self.begin_format_19(),
             Change::Open { member } => Outcome::Opened {
                 session: self.sessions.open(member, owner, at.unix_ms),
             },

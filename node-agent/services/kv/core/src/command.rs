@@ -218,6 +218,17 @@ pub enum Change {
     /// From now on, the history keeps deleted values beyond its size limit, and a compaction drops the values that its own
     /// revision has replaced. Requires [`FORMAT_18`](crate::FORMAT_18).
     KeepDeleted,
+    /// From now on, requests may have idempotency keys, and a copy of a log that cannot be placed is refused. In a store
+    /// without any write, the writes of a transaction share a revision. This and the following variants require
+    /// [`FORMAT_19`](crate::FORMAT_19).
+    BeginFormat19,
+    /// Like [`Change::Extract`], for a copy whose lines have positions.
+    ExtractAt {
+        /// Name of the server.
+        server: Arc<str>,
+        /// What the caller's copy covers.
+        coverage: Box<crate::Coverage>,
+    },
 }
 
 impl Change {
@@ -267,6 +278,7 @@ impl Change {
                     | Self::Trim { .. }
                     | Self::KeepPast { .. }
                     | Self::KeepDeleted
+                    | Self::BeginFormat19
                     | Self::Open { .. }
                     | Self::OpenAbove { .. }
                     | Self::Cancel
@@ -409,6 +421,19 @@ pub enum Outcome {
         /// [`Outcome::Forgotten`], or [`Outcome::Cancelled`] if nothing changed.
         fallback: Box<Outcome>,
     },
+    /// The caller has claimed the new lines of a copy with positions.
+    Claimed {
+        /// Where they are, in order.
+        new: Vec<crate::Stretch>,
+        /// Whether lines before the copy may not have been extracted yet.
+        gap: bool,
+    },
+    /// Nothing changed: the store cannot tell where a copy lies in its log.
+    Unplaced(crate::Unplaced),
+    /// Nothing changed: the idempotency key belongs to a different request.
+    KeyReused,
+    /// This attempt changed nothing: there is no room for another idempotency key.
+    KeysFull,
 }
 
 /// Why the store rejected a request. Stored on disk, so its encoding must stay compatible.

@@ -27,7 +27,9 @@ impl Change {
             Self::Grant { .. } | Self::GrantAs { .. } => {
                 (LEASES_MAX, "leases", "revoke one, or let keys share a lease")
             }
-            Self::Extract { .. } => (SERVERS_MAX, "server logs", "use the name of a known server"),
+            Self::Extract { .. } | Self::ExtractAt { .. } => {
+                (SERVERS_MAX, "server logs", "use the name of a known server")
+            }
             Self::RaiseAlarm(_) => (ALARMS_MAX, "alarms", "disarm one"),
             // The client reused the ID of a different request, which had reached a limit.
             _ => {
@@ -49,10 +51,13 @@ fn change(change: &Change) -> (&'static str, Option<&str>) {
         Change::Open { .. } | Change::OpenAbove { .. } => ("open a session", None),
         Change::Cancel => ("cancel a request", None),
         Change::Merge { .. } | Change::MergeFor { .. } => ("merge offline writes", None),
-        Change::Extract { server, .. } => ("extract log lines", Some(server)),
+        Change::Extract { server, .. } | Change::ExtractAt { server, .. } => {
+            ("extract log lines", Some(server))
+        }
         Change::Transact(_) | Change::Txn(_) => ("transaction", None),
         Change::KeepPast { .. } => ("enable MVCC history", None),
         Change::KeepDeleted => ("keep deleted values in the history", None),
+        Change::BeginFormat19 => ("begin log format 19", None),
         Change::Compact { .. } => ("compact", None),
         Change::Grant { .. } | Change::GrantAs { .. } | Change::OpenLease(_) => ("grant a lease", None),
         Change::ExpireLeases(_) => ("expire leases", None),

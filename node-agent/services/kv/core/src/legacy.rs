@@ -1,11 +1,12 @@
-//! The rules of stored logs from before log format 5, and the switch that ends them. Archives replay such logs, so these
-//! rules never change.
+//! The rules of stored logs of earlier formats, and the switches that end them. Archives replay such logs, so these rules
+//! never change.
 //!
-//! Their leases are *log-timed*: they expire by the timestamps of log entries, and each renewal is an entry. No member
+//! Before format 5, leases are *log-timed*: they expire by the timestamps of log entries, and each renewal is an entry. No member
 //! grants one any more, but a client may renew one for ever.
 
 use replication::LogTime;
 
+use crate::session::keyed::KeyedOutcomes;
 use crate::{Declined, KvState, Outcome, Owner, history};
 
 /// The log format that adds users and roles, leader-timed leases, and the record of evicted deletions.
@@ -13,6 +14,9 @@ pub const FORMAT_5: u32 = 5;
 
 /// The log format of [`Change::KeepDeleted`](crate::Change::KeepDeleted).
 pub const FORMAT_18: u32 = 18;
+
+/// The log format of [`Change::BeginFormat19`](crate::Change::BeginFormat19).
+pub const FORMAT_19: u32 = 19;
 
 /// The number of leases at which no further log-timed one is granted.
 pub(crate) const LEASES_MAX: usize = 65_536;
@@ -31,6 +35,21 @@ impl KvState {
             self.history
                 .set_deletions(history::Deletions::new(self.history.dropped_to() + 1));
         }
+    }
+
+    /// Whether the state has applied [`Change::BeginFormat19`](crate::Change::BeginFormat19).
+    #[must_use]
+    pub const fn has_format_19(&self) -> bool {
+        self.sessions.keyed.is_some()
+    }
+
+    pub(crate) fn begin_format_19(&mut self) -> Outcome {
+        if !self.has_format_19() {
+            self.sessions.keyed = Some(KeyedOutcomes::default());
+            // The clients of a store with data may rely on a revision for each key.
+            self.shares_revisions = self.revision == 0;
+        }
+        self.done()
     }
 
     /// Applies a `Grant`, or with the `wanted` ID a `GrantAs`.

@@ -16,7 +16,7 @@
 //! - `offline`, `mirror`: queued offline writes, and an edge cache's copy of its upstream group
 //! - `journal`, `logs`: append-only journals, and exactly-once extraction of log lines
 //! - `snapshot`: the snapshot format
-//! - `legacy`: what only logs from before format 5 need
+//! - `legacy`: what only logs of earlier formats need
 //! - `recoverable`: what point-in-time recovery needs
 
 mod alarms;
@@ -71,9 +71,10 @@ use large_reads::LargeReads;
 pub use large_reads::{OutcomeSink, RequestId};
 use leases::Leases;
 pub use leases::{LeaseStart, NewLease};
-pub use legacy::{FORMAT_5, FORMAT_18};
+pub use legacy::{FORMAT_5, FORMAT_18, FORMAT_19};
 use logs::Logs;
-pub use logs::lines;
+use logs::PositionedLogs;
+pub use logs::{Coverage, PlacedCopy, Position, Stretch, Unplaced, lines};
 pub use mirror::{Copied, Extent, Merged, Mirrored, Walk};
 pub use native::StepResult;
 use offline::MergeProgress;
@@ -99,9 +100,11 @@ const SHORT_REVISION_END: u64 = 100_000_000_000_000;
 #[derive(Debug, Default)]
 pub struct KvState {
     keyspace: Keyspace,
-    /// Increases by one with each put or delete. With MVCC history enabled, the writes of one transaction, revocation or
-    /// expiry share a revision.
+    /// Increases by one with each put or delete. With `shares_revisions` or MVCC history, the writes of one transaction,
+    /// revocation or expiry share a revision.
     revision: u64,
+    /// Whether the store was new when it began log format 19.
+    shares_revisions: bool,
     /// The revision that the writes in progress share; see [`KvState::in_one_revision`].
     shared_revision: Option<u64>,
     history: History,
@@ -109,6 +112,7 @@ pub struct KvState {
     sessions: Sessions,
     merges: MergeProgress,
     logs: Logs,
+    positioned_logs: PositionedLogs,
     journals: Journals,
     /// On an edge cache, which keys of the upstream group it holds; `None` on members.
     extent: Option<Extent>,

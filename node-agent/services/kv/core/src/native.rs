@@ -88,7 +88,7 @@ impl KvState {
             return Outcome::NoLease;
         };
         let revision = self.revision;
-        // Each write took the next revision, unless MVCC history is enabled and all share the final one.
+        // Each write took the next revision, unless all share the final one.
         let mut changed = || {
             step_revision = revision.min(step_revision + 1);
             StepResult::Changed {

@@ -138,13 +138,12 @@ impl KvState {
                 continue;
             }
             *last = write.number;
-            let (session, seq, number) = (write.session, write.seq, write.number);
+            let (attempt, number) = (Attempt::offline(owner, write.session, write.seq), write.number);
             // The original request may have been committed before the member stopped waiting for it.
-            let admission = if session == 0 {
+            let admission = if write.session == 0 {
                 Admission::New
             } else {
-                self.sessions
-                    .admit(Attempt::offline(owner, session, seq), at.unix_ms)
+                self.sessions.admit(attempt, at.unix_ms)
             };
             let outcome = match admission {
                 Admission::Settled(Outcome::Done { .. } | Outcome::Differs { .. }) => {
@@ -160,7 +159,7 @@ impl KvState {
             } else {
                 stored += 1;
             }
-            self.sessions.record(session, seq, owner, &outcome);
+            self.sessions.record(attempt, &outcome, at.unix_ms);
         }
         Outcome::Merged { stored, dropped }
     }
@@ -208,13 +207,5 @@ impl KvState {
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.merges.dropped
-    }
-
-    /// Whether the offline write `number` of `member` lost a conflict. Only each member's last 1,024 dropped writes are
-    /// tracked.
-    #[must_use]
-    pub fn was_dropped(&self, member: NodeId, number: u64) -> bool {
-        let last = self.merges.dropped_last.get(&member);
-        last.is_some_and(|last| last.contains(&number))
     }
 }

@@ -4,13 +4,16 @@
 //! A client session belongs to its owner; to other callers it appears not to exist. A member session carries the
 //! requests of all callers of that member. Its outcomes are keyed by owner, so no caller gets another's outcome.
 
+pub(crate) mod keyed;
 mod stored;
 
 use std::collections::BTreeMap;
 
+use kv_api::is_keyed;
 use replication::NodeId;
 
 use crate::{Caller, KvState, Outcome, Owner, native};
+use keyed::{KeyedOutcomes, KeyedRecord};
 pub(crate) use stored::{OwnedSessions, StoredSessions};
 
 /// Maximum number of client sessions. At the limit, a new one evicts the least recently used.
@@ -32,6 +35,8 @@ pub(crate) const VALUE_BYTES_KEPT_MAX: usize = 4096;
 pub(crate) struct Sessions {
     last: u64,
     open: BTreeMap<u64, Session>,
+    /// `None` before log format 19.
+    pub(crate) keyed: Option<KeyedOutcomes>,
     /// Whether lost log entries may have opened sessions. New IDs can then no longer be counted, so each session begins
     /// with its first request. Snapshots leave this out.
     pub(crate) is_salvaging: bool,
@@ -137,6 +142,10 @@ impl Sessions {
     /// Decides whether an attempt is applied, and marks its session as used.
     pub(crate) fn admit(&mut self, attempt: Attempt, now_ms: u64) -> Admission {
         let (seq, owner) = (attempt.seq, attempt.caller.owner);
+        if let Some(keyed) = self.keyed.as_mut().filter(|_| is_keyed(attempt.session)) {
+            let settled = keyed.settle(owner, (attempt.session, seq), now_ms);
+            return settled.map_or(Admission::New, Admission::Settled);
+        }
         if self.is_salvaging && attempt.session > self.last {
             let is_clients = attempt.caller.has_numbered;
             self.open.entry(attempt.session).or_insert_with(|| Session {
@@ -168,39 +177,25 @@ impl Sessions {
     }
 
     /// Records the outcome of an applied request for its retries.
-    pub(crate) fn record(&mut self, id: u64, seq: u64, owner: Owner, outcome: &Outcome) {
+    pub(crate) fn record(&mut self, attempt: Attempt, outcome: &Outcome, now_ms: u64) {
+        let (id, seq, owner) = (attempt.session, attempt.seq, attempt.caller.owner);
+        let Some(outcome) = kept(outcome) else {
+            return;
+        };
+        if let Some(keyed) = self.keyed.as_mut().filter(|_| is_keyed(id)) {
+            return keyed.insert(KeyedRecord {
+                owner,
+                key: id,
+                operation: seq,
+                at_ms: now_ms,
+                outcome,
+            });
+        }
         let session = self.open.get_mut(&id);
         let Some(session) = session.filter(|session| session.accepts(owner) && seq >= session.floor) else {
             return;
         };
-        if let Outcome::Differs {
-            value: Some(value), ..
-        } = outcome
-            && value.len() > VALUE_BYTES_KEPT_MAX
-        {
-            return;
-        }
-        let kept = match outcome {
-            Outcome::Transacted {
-                holds,
-                made,
-                revision,
-            } => Outcome::Transacted {
-                holds: *holds,
-                made: native::without_large_values(made, VALUE_BYTES_KEPT_MAX),
-                revision: *revision,
-            },
-            // Do not record the large result of a transaction that changed nothing: a retry can safely execute the
-            // transaction again.
-            Outcome::Txn { done, .. } if done.bytes() > VALUE_BYTES_KEPT_MAX && !done.changes() => return,
-            Outcome::Txn { done, .. } if done.bytes() > VALUE_BYTES_KEPT_MAX => Outcome::Forgotten,
-            // Treat a withheld outcome like the full one. It appears on a member that did not collect what the request
-            // read.
-            Outcome::Withheld { fallback, .. } if **fallback == Outcome::Cancelled => return,
-            Outcome::Withheld { .. } => Outcome::Forgotten,
-            other => other.clone(),
-        };
-        session.outcomes.insert((seq, owner), kept);
+        session.outcomes.insert((seq, owner), outcome);
         let most = if session.member.is_some() {
             MEMBER_OUTCOMES_MAX
         } else {
@@ -216,6 +211,9 @@ impl Sessions {
     /// The recorded outcome of a request, or `None` if it has not been applied. Returns [`Outcome::NoSession`] or
     /// [`Outcome::Forgotten`] if that is no longer known.
     pub(crate) fn answer(&self, owner: Owner, id: u64, seq: u64) -> Option<Outcome> {
+        if let Some(keyed) = self.keyed.as_ref().filter(|_| is_keyed(id)) {
+            return keyed.get(owner, id, seq);
+        }
         match self.open.get(&id).filter(|session| session.accepts(owner)) {
             None => Some(Outcome::NoSession),
             Some(session) => match session.outcomes.get(&(seq, owner)) {
@@ -228,6 +226,33 @@ impl Sessions {
     pub(crate) fn count(&self) -> usize {
         self.open.len()
     }
+}
+
+/// What is recorded of an outcome; `None` if a retry is executed again.
+fn kept(outcome: &Outcome) -> Option<Outcome> {
+    Some(match outcome {
+        Outcome::Differs {
+            value: Some(value), ..
+        } if value.len() > VALUE_BYTES_KEPT_MAX => return None,
+        Outcome::Transacted {
+            holds,
+            made,
+            revision,
+        } => Outcome::Transacted {
+            holds: *holds,
+            made: native::without_large_values(made, VALUE_BYTES_KEPT_MAX),
+            revision: *revision,
+        },
+        // Do not record the large result of a transaction that changed nothing: a retry can safely execute the
+        // transaction again.
+        Outcome::Txn { done, .. } if done.bytes() > VALUE_BYTES_KEPT_MAX && !done.changes() => return None,
+        Outcome::Txn { done, .. } if done.bytes() > VALUE_BYTES_KEPT_MAX => Outcome::Forgotten,
+        // Treat a withheld outcome like the full one. It appears on a member that did not collect what the request
+        // read.
+        Outcome::Withheld { fallback, .. } if **fallback == Outcome::Cancelled => return None,
+        Outcome::Withheld { .. } => Outcome::Forgotten,
+        other => other.clone(),
+    })
 }
 
 impl Session {

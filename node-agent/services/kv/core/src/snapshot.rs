@@ -20,6 +20,7 @@ use crate::history::History;
 use crate::journal::Journals;
 use crate::keyspace::Keyspace;
 use crate::offline::MergeProgress;
+use crate::session::keyed::{KeyedOutcomes, KeyedRecord};
 use crate::session::{OwnedSessions, Sessions, StoredSessions};
 
 const SNAPSHOT_VERSION: u8 = 2;
@@ -56,6 +57,9 @@ const EVENTS: u8 = 14;
 const ALARMS: u8 = 15;
 /// An empty section that marks a state that has applied [`Change::KeepDeleted`](crate::Change::KeepDeleted).
 const KEEPS_DELETED: u8 = 16;
+/// Marks a state of log format 19: whether it shares revisions, and the outcomes for idempotency keys.
+const FORMAT_19: u8 = 17;
+const POSITIONED_LOGS: u8 = 18;
 
 /// A point-in-time copy of the state. It shares keys and values with the live state, which can continue to change.
 pub(crate) struct FrozenState {
@@ -63,6 +67,7 @@ pub(crate) struct FrozenState {
     history: History,
     journals: Journals,
     owned: OwnedSessions,
+    format_19: Option<(bool, Vec<KeyedRecord>)>,
     /// The sections without values, already encoded. `before` precedes the history, and `after` follows the owned sessions.
     before: Vec<u8>,
     after: Vec<u8>,
@@ -102,7 +107,12 @@ impl FrozenState {
         if state.keeps_deleted() {
             after.push(KEEPS_DELETED);
         }
+        if state.positioned_logs.servers() != 0 {
+            append_section(&mut after, POSITIONED_LOGS, &state.positioned_logs);
+        }
+        let keyed = state.sessions.keyed.as_ref();
         Self {
+            format_19: keyed.map(|keyed| (state.shares_revisions, keyed.records())),
             store: BaseSection {
                 revision: state.revision,
                 items: state.keyspace.clone(),
@@ -139,6 +149,10 @@ impl FrozenState {
             encode(&self.owned, to)?;
         }
         to.write_all(&self.after)?;
+        if let Some(section) = &self.format_19 {
+            to.write_all(&[FORMAT_19])?;
+            encode(section, to)?;
+        }
         if let Some(mvcc) = mvcc::stored(&self.history, &self.store.items) {
             to.write_all(&[MVCC])?;
             encode(&mvcc, to)?;
@@ -170,6 +184,7 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
         ..KvState::default()
     };
     let (mut owned, mut lease_owners) = (OwnedSessions::default(), BTreeMap::new());
+    let mut format_19: Option<(bool, Vec<KeyedRecord>)> = None;
     while let Some(tag) = from.next_byte()? {
         match tag {
             DROPPED_LAST => state.merges.dropped_last = from.decode()?,
@@ -187,6 +202,8 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
             AUTH => state.auth = from.decode::<crate::auth::Auth>()?.indexed().into(),
             ALARMS => state.alarms = from.decode()?,
             KEEPS_DELETED => state.history.keep_deleted(),
+            FORMAT_19 => format_19 = Some(from.decode()?),
+            POSITIONED_LOGS => state.positioned_logs = from.decode()?,
             // This section is written last, so the items and events that it annotates are already loaded.
             MVCC => mvcc::read(from, &mut state)?,
             other => {
@@ -197,6 +214,9 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
         }
     }
     state.sessions = Sessions::of(store.sessions, owned);
+    if let Some((shares_revisions, records)) = format_19 {
+        (state.shares_revisions, state.sessions.keyed) = (shares_revisions, Some(KeyedOutcomes::of(records)));
+    }
     state.leases.set_owners(lease_owners);
     state.leases.index();
     state.journals.index();

@@ -1,5 +1,6 @@
 mod alarms;
 mod equivalence;
+mod idempotency;
 mod lifetimes;
 mod owners;
 mod quiet;
@@ -240,7 +241,7 @@ fn golden_bytes_of_a_cache() {
     assert!(state.snapshot().ends_with(&[&b"\x08"[..], extent].concat()));
     let back = KvState::restore(&state.snapshot()).unwrap();
     assert_eq!((back.extent(), back.merged(5)), (state.extent(), 6));
-    assert!(back.was_dropped(5, 4));
+    assert_eq!(back.merged_after(5, 0).unwrap().dropped, [4]);
     state.count_from(1);
     assert_eq!(state.extent(), None);
 }
@@ -320,8 +321,8 @@ fn dropped_offline_write_is_reported() {
     ];
     assert_eq!(merge(&mut state, all), (1, vec![1]));
     let state = KvState::restore(&state.snapshot()).unwrap();
-    assert_eq!([1, 2].map(|number| state.was_dropped(5, number)), [true, false]);
-    assert!(!state.was_dropped(4, 1));
+    assert_eq!(state.merged_after(5, 0).unwrap().dropped, [1]);
+    assert_eq!(state.merged_after(4, 0), None);
 }
 
 #[test]

@@ -117,10 +117,10 @@ impl KvState {
         Some(revision)
     }
 
-    /// Runs `write` so that all of its puts and deletes share one revision, as etcd requires. Until MVCC history is enabled,
-    /// each of them gets its own revision.
+    /// Runs `write` so that all of its puts and deletes share one revision, as etcd requires. In a store from before log
+    /// format 19, each of them gets its own revision until MVCC history is enabled.
     pub(crate) fn in_one_revision<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
-        if self.history.is_mvcc() {
+        if self.shares_revisions || self.history.is_mvcc() {
             self.shared_revision = Some(self.revision + 1);
         }
         let result = write(self);

@@ -6,6 +6,7 @@
 mod dispatch;
 pub mod grpc;
 pub mod http;
+mod logs;
 mod outcomes;
 pub mod proto;
 mod results;

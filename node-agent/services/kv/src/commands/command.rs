@@ -46,14 +46,8 @@ pub(super) enum Command {
         #[arg(value_name = "JSON")]
         transaction: Option<String>,
     },
-    /// Read a server's whole log from standard input, and print only the lines that no earlier call returned.
-    Extract {
-        /// The server's name.
-        server: String,
-        /// Hold back an unterminated last line until the next call.
-        #[arg(long)]
-        whole_lines: bool,
-    },
+    /// Read a copy of a server's log from standard input, and print only the lines that no earlier call returned.
+    Extract(ExtractArgs),
     /// Copy the keys under a prefix from an archive into the running store, as they were at a moment. Previews by default.
     Restore(Box<cli::copy_back::CopyArgs>),
     /// Add, list and remove users.
@@ -168,6 +162,24 @@ pub(super) enum Command {
     ///
     /// The first member that responds is used.
     Outbox,
+}
+
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct ExtractArgs {
+    /// The server's name.
+    pub server: String,
+    /// The identity of the file that the copy comes from. No other file of the server may ever have it.
+    #[arg(long, value_name = "IDENTITY", requires = "offset", group = "position")]
+    pub file: Option<String>,
+    /// Take each line's position from the RFC 3339 timestamp with which it begins.
+    #[arg(long, group = "position")]
+    pub timestamps: bool,
+    /// What precedes the copy: bytes of the file, or lines with the copy's first timestamp. 0 for a whole log.
+    #[arg(long, value_name = "N", requires = "position")]
+    pub offset: Option<u64>,
+    /// Hold back an unterminated last line until the next call. With a position, it always is.
+    #[arg(long)]
+    pub whole_lines: bool,
 }
 
 /// The subcommands that hold a lock or a leadership until they are stopped.

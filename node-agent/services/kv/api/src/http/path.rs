@@ -6,7 +6,7 @@ use hyper::{Method, StatusCode};
 
 use super::text::{escaped, unescaped};
 use crate::operation::name;
-use crate::{LIMIT, Lifetime, Operation, Refusal, Ticket, Token, Transaction, Value};
+use crate::{LIMIT, Lifetime, LogPosition, Operation, Refusal, Ticket, Token, Transaction, Value};
 
 /// The method and the path for an operation.
 pub(super) fn write(operation: &Operation) -> (Method, String) {
@@ -65,6 +65,7 @@ pub(super) fn read(method: &Method, path: &str) -> Result<Operation, Refusal> {
         let extract = Operation::Extract {
             server: name_of(server, "server")?,
             log: Value::empty(),
+            position: LogPosition::Unknown,
             whole_lines: false,
         };
         return only(Method::POST, extract);

@@ -8,13 +8,14 @@ use std::time::Duration;
 use super::text::{escaped, unescaped};
 use crate::operation::{out_of_range, prefix, within};
 use crate::{
-    LIMIT, LIMIT_MAX, Lifetime, Operation, Refusal, RequestOptions, TIMEOUT_MS_MAX, TTL_SECONDS_MAX, Ticket,
-    Token,
+    LIMIT, LIMIT_MAX, Lifetime, LogPosition, Operation, Refusal, RequestOptions, TIMEOUT_MS_MAX,
+    TTL_SECONDS_MAX, Ticket, Token,
 };
 
 /// All query parameters and where they apply, for the error message about an unknown one.
-const PARAMETERS: &str = "consistent, blocking, timeoutMs, session, seq, first and floor; raw for values; wholeLines \
-                          for logs; prefix, after and limit for ranges; from and exact for watching; from and limit for \
+const PARAMETERS: &str = "consistent, blocking, timeoutMs, session, seq, first and floor; raw for values; \
+                          file, timestamps, offset and wholeLines for logs; \
+                          prefix, after and limit for ranges; from and exact for watching; from and limit for \
                           journals; token for replies; ttlSeconds and lease for keys that expire";
 
 /// Maximum number of characters of an invalid value to quote in an error message.
@@ -43,7 +44,7 @@ pub(crate) struct Query {
     /// Sequence number of the request in the session.
     #[cfg_attr(test, schemars(range(min = 1)))]
     seq: Option<u64>,
-    /// `true` if this is the first attempt with this `session` and `seq`.
+    /// `true` if this is the first attempt with this `session` and `seq`, or this `Idempotency-Key`.
     #[cfg_attr(test, schemars(extend("default" = false)))]
     first: bool,
     /// The lowest sequence number that the client is still waiting for. The store may drop the outcomes of lower ones.
@@ -55,6 +56,16 @@ pub(crate) struct Query {
     /// `true` leaves an unterminated last line for a later call.
     #[cfg_attr(test, schemars(extend("default" = false)))]
     whole_lines: bool,
+    /// The identity of the file that the copy comes from. The file keeps it when it is rotated, and no other file of the
+    /// server ever has it. Needs `offset`.
+    #[cfg_attr(test, schemars(length(max = crate::KEY_BYTES_MAX)))]
+    file: Option<Arc<str>>,
+    /// `true` takes each line's position from the RFC 3339 timestamp with which it begins.
+    #[cfg_attr(test, schemars(extend("default" = false)))]
+    timestamps: bool,
+    /// With `file`, the number of bytes before the copy. With `timestamps`, the number of lines before the copy that have
+    /// its first timestamp; if it is omitted, no line with that timestamp is extracted.
+    offset: Option<u64>,
     /// The key prefix.
     #[cfg_attr(test, schemars(length(max = crate::KEY_BYTES_MAX)))]
     prefix: Option<Arc<str>>,
@@ -107,6 +118,9 @@ impl Query {
             "floor" => self.floor = number(name, value, 0..=u64::MAX)?,
             "raw" => self.raw = value.is_empty() || boolean(name, value)?,
             "wholeLines" => self.whole_lines = boolean(name, value)?,
+            "file" => self.file = Some(text(name, value)?),
+            "timestamps" => self.timestamps = boolean(name, value)?,
+            "offset" => self.offset = Some(number(name, value, 0..=u64::MAX)?),
             "prefix" => self.prefix = Some(text(name, value)?),
             "after" => self.after = Some(text(name, value)?),
             "limit" => self.limit = Some(number(name, value, 1..=LIMIT_MAX)?),
@@ -185,7 +199,13 @@ impl Query {
                 })?;
             }
             Operation::Get { .. } | Operation::Send { .. } => raw = std::mem::take(&mut self.raw),
-            Operation::Extract { whole_lines, .. } => {
+            Operation::Extract {
+                position,
+                whole_lines,
+                ..
+            } => {
+                let timestamps = std::mem::take(&mut self.timestamps);
+                *position = LogPosition::new(self.file.take(), timestamps, self.offset.take())?;
                 *whole_lines = std::mem::take(&mut self.whole_lines);
                 raw = std::mem::take(&mut self.raw);
             }
@@ -203,6 +223,9 @@ impl Query {
     fn check_nothing_is_left(&self) -> Result<(), Refusal> {
         let left = [
             ("wholeLines", self.whole_lines),
+            ("file", self.file.is_some()),
+            ("timestamps", self.timestamps),
+            ("offset", self.offset.is_some()),
             ("prefix", self.prefix.is_some()),
             ("after", self.after.is_some()),
             ("limit", self.limit.is_some()),
@@ -265,8 +288,10 @@ pub(super) fn write(operation: &Operation, terms: &RequestOptions, path: &mut St
         }
         Operation::Reply { token, .. } => put("token", token),
         Operation::Extract {
-            whole_lines: true, ..
-        } => put("wholeLines", &true),
+            position,
+            whole_lines,
+            ..
+        } => write_log(position, *whole_lines, &mut put),
         _ => {}
     }
     if terms.local {
@@ -285,6 +310,23 @@ pub(super) fn write(operation: &Operation, terms: &RequestOptions, path: &mut St
         if terms.first {
             put("first", &true);
         }
+    }
+}
+
+fn write_log(position: &LogPosition, whole_lines: bool, put: &mut impl FnMut(&str, &dyn Display)) {
+    match position {
+        LogPosition::Unknown => {}
+        LogPosition::File { identity, offset } => {
+            put("file", &escaped(identity));
+            put("offset", offset);
+        }
+        LogPosition::Timestamps { offset } => {
+            put("timestamps", &true);
+            offset.inspect(|offset| put("offset", offset));
+        }
+    }
+    if whole_lines {
+        put("wholeLines", &true);
     }
 }
 

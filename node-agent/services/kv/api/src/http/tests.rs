@@ -96,7 +96,6 @@ fn bad_terms_are_refused_in_words() {
         (key, "blocking=true&blocking=true", "twice"),
         (key, "session=1", "go together"),
         (key, "floor=1", "go together"),
-        (key, "first=true", "go together"),
         (key, "session=1&seq=2", "leave `session`"),
         ("/v1/outcome", "", "name the request"),
     ] {
@@ -208,7 +207,17 @@ fn all() -> Vec<Operation> {
         Operation::Extract {
             server: name(),
             log: value(),
+            position: crate::LogPosition::File {
+                identity: name(),
+                offset: 7,
+            },
             whole_lines: true,
+        },
+        Operation::Extract {
+            server: name(),
+            log: value(),
+            position: crate::LogPosition::Timestamps { offset: Some(0) },
+            whole_lines: false,
         },
     ]
 }

@@ -47,7 +47,8 @@ impl Change {
             | Self::Delete { key: name }
             | Self::Append { journal: name, .. }
             | Self::RemoveJournal { journal: name }
-            | Self::Extract { server: name, .. } => write(&one(name), false, check),
+            | Self::Extract { server: name, .. }
+            | Self::ExtractAt { server: name, .. } => write(&one(name), false, check),
             Self::Swap { key, .. } | Self::SwapFor { key, .. } => write(&one(key), true, check),
             Self::Transact(transaction) => Need::of_transaction(transaction, check),
             Self::Txn(txn) => Need::of_txn(txn, check),
@@ -72,6 +73,7 @@ impl Change {
             | Self::Mirror(_)
             | Self::KeepPast { .. }
             | Self::KeepDeleted
+            | Self::BeginFormat19
             | Self::Trim { .. }
             | Self::Guarded { .. } => check(Need::Admin),
         }

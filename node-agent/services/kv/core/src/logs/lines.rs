@@ -20,6 +20,19 @@ pub fn considered(copy: &[u8], whole: bool) -> &[u8] {
     &copy[..end]
 }
 
+/// The copy, unless it has more than [`LINES_MAX`] lines.
+pub(super) fn bounded(copy: &[u8]) -> Result<&[u8], Refusal> {
+    if copy
+        .split_inclusive(|byte| *byte == b'\n')
+        .nth(LINES_MAX)
+        .is_none()
+    {
+        return Ok(copy);
+    }
+    let sentence = format!("the copy has more than {LINES_MAX} lines: send a part of it, with its position");
+    Err(Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, sentence))
+}
+
 /// The digests of the lines, 8 bytes each. They exclude the newline, so an unterminated last line keeps its digest once
 /// it is terminated.
 ///
@@ -27,16 +40,7 @@ pub fn considered(copy: &[u8], whole: bool) -> &[u8] {
 /// If the copy has too many lines.
 pub fn digests(copy: &[u8]) -> Result<Value, Refusal> {
     let mut digests = Vec::new();
-    for line in copy.split_inclusive(|byte| *byte == b'\n') {
-        if digests.len() == 8 * LINES_MAX {
-            return Err(Refusal::new(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                format!(
-                    "the log has more than {LINES_MAX} lines: send only its end, starting a few lines before the \
-                     end of the last extraction"
-                ),
-            ));
-        }
+    for line in bounded(copy)?.split_inclusive(|byte| *byte == b'\n') {
         let line = line.strip_suffix(b"\n").unwrap_or(line);
         digests.extend_from_slice(&Sha256::digest(line)[..8]);
     }

@@ -93,6 +93,7 @@ impl Sessions {
         }
         Self {
             last: stored.last,
+            keyed: None,
             is_salvaging: false,
             open,
         }

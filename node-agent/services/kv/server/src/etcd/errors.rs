@@ -15,7 +15,7 @@ use crate::requests::users::UserError;
 /// not applied and never will be. [`Error::TimeoutDueToLeaderFail`] tells it that the outcome is unknown.
 pub(crate) fn status(error: RequestError) -> Status {
     let known = match error {
-        RequestError::Denied(refusal) => return refused(refusal),
+        RequestError::Denied(refusal) | RequestError::IdempotencyKey(refusal) => return refused(refusal),
         RequestError::EmptyKey => Error::EmptyKey,
         RequestError::TooLarge { .. } => Error::RequestTooLarge,
         RequestError::Timeout => Error::NoLeader,

@@ -7,8 +7,8 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use hyper::StatusCode;
 use hyper::header::HeaderMap;
-use kv_api::{ApiResponse, Operation, Outbox, Refusal, RequestOptions, Row, Step, Value};
-use kv_core::{Change, KvState, NewLease, lines};
+use kv_api::{ApiResponse, Operation, Outbox, Refusal, RequestOptions, RetrySafety, Row, Step};
+use kv_core::{Change, KvState, NewLease};
 use replication::Shutdown;
 
 use crate::native::outcomes;
@@ -25,10 +25,6 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 const OUTBOX_ROWS_MAX: usize = 200;
 
 /// The response to an operation, before it is encoded.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "it is built once per request and consumed at once"
-)]
 pub enum NativeResponse {
     /// The response of most operations.
     Answer(ApiResponse),
@@ -222,11 +218,18 @@ impl NativeApi {
             }
         };
         let shows_lease = matches!(operation, Operation::Lease { .. });
-        let response = tokio::select! {
+        let is_write = operation.repeats() == RetrySafety::ByNumber;
+        let mut response = tokio::select! {
             biased;
             response = self.route(operation, terms, grant, until) => response?,
             refusal = revoked => return Err(refusal),
         };
+        if let NativeResponse::Answer(answer) | NativeResponse::Results(LargeResults { outline: answer, .. }) =
+            &mut response
+            && is_write
+        {
+            answer.mark_as_write();
+        }
         Ok(match (response, read) {
             (NativeResponse::Events(events), Some(check)) => {
                 NativeResponse::Events(self.while_readable(events, check, grant))
@@ -384,8 +387,12 @@ impl NativeApi {
             Operation::Extract {
                 server,
                 log,
+                position,
                 whole_lines,
-            } => self.extract(server, &log, whole_lines, requester).await?,
+            } => {
+                self.extract(server, (log.as_ref(), position), whole_lines, requester)
+                    .await?
+            }
             Operation::Get { key } => reads.get(&key, requester).await,
             Operation::Range { prefix, after, limit } => {
                 reads.list(&prefix, after.as_deref(), limit, requester).await
@@ -425,7 +432,11 @@ impl NativeApi {
         Ok(NativeResponse::Answer(answer))
     }
 
-    async fn write(&self, change: Change, requester: Requester<'_>) -> Result<ApiResponse, Refusal> {
+    pub(super) async fn write(
+        &self,
+        change: Change,
+        requester: Requester<'_>,
+    ) -> Result<ApiResponse, Refusal> {
         outcomes::written(self.handles.writes.submit(&change, requester).await, &change).await
     }
 
@@ -439,27 +450,6 @@ impl NativeApi {
         outcomes::written(result, &change)
             .await
             .map(NativeResponse::Answer)
-    }
-
-    /// `get_last_log`: returns the lines of the client's copy of a log that no client has received yet. After a
-    /// timeout, this request has marked no lines as received, and never will.
-    async fn extract(
-        &self,
-        server: Arc<str>,
-        log: &Value,
-        whole_lines: bool,
-        requester: Requester<'_>,
-    ) -> Result<ApiResponse, Refusal> {
-        let copy = lines::considered(log.as_ref(), whole_lines);
-        let digests = lines::digests(copy)?;
-        let answer = self.write(Change::Extract { server, digests }, requester).await?;
-        Ok(match answer.start {
-            Some(start) => ApiResponse {
-                value: Value::from(lines::suffix(copy, start)),
-                ..answer
-            },
-            None => answer,
-        })
     }
 
     /// Bytes of values that the response to a write would have if it were applied now.

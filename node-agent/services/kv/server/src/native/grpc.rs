@@ -118,6 +118,8 @@ impl GrpcService {
             let grant = api.admit(&operation, metadata.as_ref())?;
             label = metrics::operation(&operation);
             operation.check_size(api.handles.limits.value_bytes_max())?;
+            let key = metadata.get(kv_api::IDEMPOTENCY_KEY);
+            let terms = terms.keyed(key.map(|key| key.as_bytes()), &operation)?;
             api.respond(operation, &terms, &grant, &self.until).await
         };
         let performed = performing.await;
@@ -250,7 +252,9 @@ impl Kv for GrpcService {
 
     async fn extract(&self, request: tonic::Request<ExtractRequest>) -> UnaryResult {
         self.answer(request, |message| {
+            let file = (!message.file.is_empty()).then(|| prefix(&message.file, "`file`"));
             let extract = Operation::Extract {
+                position: kv_api::LogPosition::new(file.transpose()?, message.timestamps, message.offset)?,
                 server: named(&message.server, "server")?,
                 log: Value::from(&message.log[..]),
                 whole_lines: message.whole_lines,

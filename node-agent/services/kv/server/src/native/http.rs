@@ -71,6 +71,8 @@ pub fn serve<'a>(
                 };
                 read_body(&mut operation, &body, limits.value_bytes_max())?;
             }
+            let key = incoming.request.headers().get(kv_api::IDEMPOTENCY_KEY);
+            let terms = terms.keyed(key.map(HeaderValue::as_bytes), &operation)?;
             if matches!(operation, Operation::Send { .. }) {
                 incoming.make_evictable(&signals.eviction);
             }

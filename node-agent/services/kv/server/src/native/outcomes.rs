@@ -9,7 +9,7 @@ use kv_core::{Blob, Change, Outcome};
 
 use crate::requests::RequestError;
 use crate::requests::access::Grant;
-use crate::requests::rows::{found, timeout};
+use crate::requests::rows::timeout;
 use crate::requests::writes::OfflineOutcome;
 
 /// The response to a write.
@@ -38,15 +38,6 @@ pub(crate) async fn offline(result: Result<OfflineOutcome, RequestError>) -> Res
             timeout: true,
             remembered: true,
             ..ApiResponse::default()
-        },
-        Ok(OfflineOutcome::Merged) => ApiResponse {
-            valid: true,
-            ..ApiResponse::default()
-        },
-        Ok(OfflineOutcome::Dropped(item)) => ApiResponse {
-            valid: false,
-            outcome: Some(RequestOutcome::Dropped),
-            ..found(item).await
         },
         Err(error) => return failed(error),
     })
@@ -111,7 +102,7 @@ pub(crate) fn failed(error: RequestError) -> Result<ApiResponse, Refusal> {
             ticket: Some(*ticket),
             ..ApiResponse::default()
         }),
-        RequestError::Denied(refusal) => Err(refusal.clone()),
+        RequestError::Denied(refusal) | RequestError::IdempotencyKey(refusal) => Err(refusal.clone()),
         RequestError::TooLarge { bytes_max } => Err(Refusal::too_large(*bytes_max)),
         RequestError::EmptyKey | RequestError::ReadsTooMuch => refuse(StatusCode::BAD_REQUEST),
         RequestError::Busy(_) | RequestError::NotJoined => refuse(StatusCode::SERVICE_UNAVAILABLE),
@@ -165,6 +156,16 @@ pub(super) async fn of(mut outcome: Outcome) -> ApiResponse {
             total: Some(*total),
             ..ApiResponse::default()
         },
+        Outcome::Claimed { gap, .. } => ApiResponse {
+            valid: true,
+            gap: *gap,
+            ..ApiResponse::default()
+        },
+        Outcome::Unplaced(why) => ApiResponse {
+            gap: true,
+            reason: Some(why.to_string()),
+            ..ApiResponse::default()
+        },
         Outcome::Transacted {
             holds,
             made,
@@ -196,11 +197,12 @@ async fn with_fate(outcome: Option<Outcome>) -> ApiResponse {
         Some(
             Outcome::Done { .. }
             | Outcome::Extracted { .. }
+            | Outcome::Claimed { .. }
             | Outcome::Transacted { .. }
             | Outcome::Leased { .. }
             | Outcome::Appended { .. },
         ) => RequestOutcome::Done,
-        Some(Outcome::Cancelled) => RequestOutcome::Cancelled,
+        Some(Outcome::Cancelled | Outcome::KeyReused) => RequestOutcome::Cancelled,
         Some(Outcome::NoSession | Outcome::Forgotten) => RequestOutcome::Forgotten,
         Some(_) => RequestOutcome::Differs,
     };

@@ -67,6 +67,9 @@ pub enum RequestError {
     /// The request was applied earlier, and the group no longer keeps its outcome.
     #[error("request {} of session {} was already processed, and its response is no longer stored", .0.seq, .0.session)]
     Forgotten(Ticket),
+    /// The idempotency key belongs to another request (422), or cannot be recorded now (429, 503).
+    #[error(transparent)]
+    IdempotencyKey(Refusal),
     /// An offline write needs a node ID and the group's users, which this member does not have yet.
     #[error("this member has not joined its group yet, so it cannot queue offline writes")]
     NotJoined,

@@ -254,7 +254,7 @@ impl Outbox {
     }
 
     /// Waits until all writes up to a sequence number are merged.
-    pub(crate) async fn merged_to(&self, number: u64) {
+    async fn merged_to(&self, number: u64) {
         let mut changed = self.shared.changed.subscribe();
         loop {
             let first = self

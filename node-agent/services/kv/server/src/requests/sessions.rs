@@ -94,7 +94,9 @@ impl Sessions {
             owner,
         };
         let outcome = self.proposer.cancel(&identity, requester.deadline).await;
-        let outcome = outcome.ok_or(RequestError::CancelInDoubt)?;
+        let outcome = outcome
+            .filter(|outcome| *outcome != Outcome::KeysFull)
+            .ok_or(RequestError::CancelInDoubt)?;
         self.numbers.settle(owner, session, seq);
         Ok(outcome)
     }

@@ -33,6 +33,8 @@ use proposer::{Proposer, accepted};
 
 /// Maximum time that a response waits for this member to apply the write. A member that lags further responds anyway.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long the retry of an offline write that exceeds the quota waits to learn whether an earlier attempt was applied.
+const EARLIER_OUTCOME_WAIT: Duration = Duration::from_secs(1);
 /// Maximum size of all keys and values of one change. With the rest of its batch, it fits into one log entry.
 const CHANGE_BYTES_MAX: usize = 14 << 20;
 
@@ -147,8 +149,7 @@ impl Writes {
         let change = write.change();
         self.check(&change, requester.grant)?;
         let deadline = || offline::quorum_deadline(requester, self.limits.doubt());
-        // Do not refuse a retry for the quota here: an earlier attempt may have been applied, and the client must then
-        // get that outcome. An edge cache does not check the quota, because its group does.
+        // An edge cache does not check the quota, because its group does.
         let is_edge_cache = self.offline.is_edge_cache();
         // No alarm stops the merge of a queued write.
         if !requester.may_be_retry()
@@ -159,11 +160,17 @@ impl Writes {
         {
             return Err(RequestError::Declined(Declined::Alarm(kind)));
         }
-        if !requester.may_be_retry()
-            && !is_edge_cache
-            && let Some(reason) = self.exceeds_quota(&change, deadline()).await
-        {
-            return Err(RequestError::QuotaExceeded(reason));
+        if !is_edge_cache && let Some(reason) = self.exceeds_quota(&change, deadline()).await {
+            let deadline = Deadline::new(self.replica.stretch(EARLIER_OUTCOME_WAIT), self.limits.doubt());
+            let earlier = self.refuse_over_quota(
+                reason,
+                &change,
+                Requester {
+                    deadline,
+                    ..requester
+                },
+            );
+            return earlier.await.map(OfflineOutcome::Committed);
         }
         match self.offline.reserve(&write) {
             Ok(slot) => self.offline.write(write, slot, requester, deadline()).await,

@@ -106,15 +106,17 @@ async fn offline_writes_are_merged_by_their_policy() {
     );
     assert_eq!(group.ask(2, "GET", "/v1/kv/held/mine", "").await.value(), "mine");
     assert!(group.ask(0, "PUT", "/v1/kv/kept/k", "theirs").await.valid());
-    for (key, outcome) in [("kept/k", "dropped"), ("kept/free", "")] {
+    for key in ["kept/k", "kept/free"] {
         let path = format!("/v1/kv/{key}?consistent=false&blocking=true");
-        let answer = group.ask(cache, "PUT", &path, "mine").await;
         assert_eq!(
-            answer.json["outcome"].as_str().unwrap_or_default(),
-            outcome,
-            "{answer:?}"
+            group.ask(cache, "PUT", &path, "mine").await.json["write"],
+            "queued"
         );
     }
+    assert_eq!(
+        group.ask(cache, "GET", "/v1/kv/kept/free", "").await.value(),
+        "mine"
+    );
     assert_eq!(group.ask(0, "GET", "/v1/kv/kept/k", "").await.value(), "theirs");
 }
 

@@ -233,7 +233,7 @@ async fn bad_requests_are_refused_in_words_and_cost_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn blocking_write_that_lost_a_conflict_says_so() {
+async fn blocking_offline_write_returns_once_it_is_queued() {
     let mut group = Group::of_three().await;
     assert!(group.ask(0, "PUT", "/v1/kv/kept/k", "before").await.valid());
     let leader = group.leader().await;
@@ -246,23 +246,14 @@ async fn blocking_write_that_lost_a_conflict_says_so() {
     let first = group.ask(last, "PUT", "/v1/kv/first?consistent=false", "").await;
     assert_eq!(first.status, 202, "{first:?}");
     let path = "/v1/kv/kept/k?consistent=false&blocking=true";
-    let blocking = crate::support::ask(group.address(last), "PUT", path, "mine");
-    let remembered = eventually("it is remembered", async || {
-        group.ask(last, "GET", "/v1/outbox", "").await.json["pending"] == 2
-    });
-    let mut blocking = std::pin::pin!(blocking);
-    tokio::select! {
-        early = &mut blocking => panic!("answered without a quorum: {early:?}"),
-        () = remembered => {}
-    }
+    let queued = group.ask(last, "PUT", path, "mine").await;
+    assert_eq!((queued.status, &queued.json["write"]), (202, &json!("queued")));
     group.start(leader).await;
-    let answer = blocking.await;
     assert_eq!(
-        (answer.status, answer.valid(), answer.value()),
-        (200, false, "before"),
-        "{answer:?}"
+        group.ask(last, "GET", "/v1/kv/kept/k", "").await.value(),
+        "before"
     );
-    assert_eq!(answer.json["outcome"], "dropped");
+    assert_eq!(group.local(last, kv_core::KvState::dropped), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -285,9 +276,23 @@ async fn records_of_a_log_are_extracted_once() {
     assert_eq!(older.json["gap"], json!(null));
     let whole = format!("{path}?wholeLines=true");
     let rotated = group.ask(0, "POST", &whole, "4 d\n5 hal").await;
-    assert_eq!((rotated.value(), &rotated.json["gap"]), ("4 d\n", &json!(true)));
-    let grown = group.ask(0, "POST", &whole, "4 d\n5 half\n").await;
-    assert_eq!((grown.value(), &grown.json["total"]), ("5 half\n", &json!(5)));
+    assert_eq!(
+        (rotated.valid(), rotated.value(), &rotated.json["write"]),
+        (false, "", &json!("never"))
+    );
+    assert!(rotated.json["reason"].as_str().unwrap().contains("rotated file"));
+    let grown = group.ask(0, "POST", &whole, "1 a\n2 b\n3 c\n4 d\n5 hal").await;
+    assert_eq!((grown.value(), &grown.json["total"]), ("4 d\n", &json!(4)));
+    let placed = "/v1/logs/web-2/extract?file=a%2F1&offset=";
+    let second = group.ask(1, "POST", &format!("{placed}4"), "2 b\n").await;
+    assert_eq!((second.value(), &second.json["gap"]), ("2 b\n", &json!(true)));
+    let around = group
+        .ask(2, "POST", &format!("{placed}0"), "1 a\n2 b\n3 c\n4")
+        .await;
+    assert_eq!(
+        (around.value(), &around.json["gap"]),
+        ("1 a\n3 c\n", &json!(null))
+    );
     let endless = group.ask(0, "POST", path, &"x\n".repeat(40_000)).await;
     assert_eq!(endless.status, 413);
     let refused = group
@@ -308,7 +313,7 @@ async fn many_keys_at_once() {
         assert_eq!((done.status, done.valid()), (200, true), "{done:?}");
         assert_eq!(
             done.json["results"][2],
-            json!({"valid": true, "value": "", "revision": 3})
+            json!({"valid": true, "value": "", "revision": 1})
         );
     }
     let other = group.ask(1, "POST", "/v1/txn", body).await;
@@ -320,11 +325,11 @@ async fn many_keys_at_once() {
     let page = group.ask(2, "GET", "/v1/kv?prefix=m%2F&limit=2", "").await;
     assert_eq!(
         (&page.json["more"], &page.json["revision"]),
-        (&json!(true), &json!(3))
+        (&json!(true), &json!(1))
     );
     assert_eq!(
         page.json["items"][1],
-        json!({"key": "m/b", "value": "2", "revision": 2})
+        json!({"key": "m/b", "value": "2", "revision": 1})
     );
     let rest = group.ask(0, "GET", "/v1/kv?prefix=m/&after=m/b", "").await;
     assert_eq!(

@@ -165,6 +165,7 @@ async fn ranges_transactions_leases_and_logs_are_answered() {
         log: "one\n".into(),
         whole_lines: true,
         terms: terms(),
+        ..ExtractRequest::default()
     };
     assert_eq!(
         &kv.extract(log.clone()).await.unwrap().into_inner().value[..],

@@ -11,6 +11,7 @@ mod etcd_clients;
 mod group;
 mod grpc;
 mod http;
+mod idempotency;
 mod memory;
 mod outage;
 mod power_cut;

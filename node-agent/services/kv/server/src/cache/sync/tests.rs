@@ -193,7 +193,7 @@ fn applying_a_part_twice_is_idempotent() {
     apply(&mut pair.cache, Change::Mirror(part));
     assert_eq!(pair.cache.snapshot(), once);
     assert_eq!((pair.cache.merged(CACHE), pair.cache.dropped()), (2, 1));
-    assert!(pair.cache.was_dropped(CACHE, 1));
+    assert_eq!(pair.cache.merged_after(CACHE, 0).unwrap().dropped, [1]);
     assert_eq!(request.next(&pair.group), FeedStep::Wait);
     assert_eq!(pair.keys(), ["a"]);
 }

@@ -86,6 +86,8 @@ impl From<kv_api::ApiResponse> for Answer {
             lease: answer.lease.unwrap_or_default(),
             ttl_ms: answer.ttl_ms.unwrap_or_default(),
             gap: answer.gap,
+            reason: answer.reason.unwrap_or_default(),
+            write: answer.write.map_or("", kv_api::WriteStatus::name).to_owned(),
             start: answer.start.unwrap_or_default(),
             total: answer.total.unwrap_or_default(),
             valid: answer.valid,
@@ -233,9 +235,10 @@ fn code(status: StatusCode) -> Code {
         StatusCode::FORBIDDEN => Code::PermissionDenied,
         StatusCode::NOT_FOUND => Code::NotFound,
         StatusCode::GONE | StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => Code::FailedPrecondition,
-        StatusCode::PAYLOAD_TOO_LARGE | StatusCode::BAD_REQUEST | StatusCode::LENGTH_REQUIRED => {
-            Code::InvalidArgument
-        }
+        StatusCode::PAYLOAD_TOO_LARGE
+        | StatusCode::UNPROCESSABLE_ENTITY
+        | StatusCode::BAD_REQUEST
+        | StatusCode::LENGTH_REQUIRED => Code::InvalidArgument,
         StatusCode::INSUFFICIENT_STORAGE | StatusCode::TOO_MANY_REQUESTS => Code::ResourceExhausted,
         StatusCode::SERVICE_UNAVAILABLE => Code::Unavailable,
         StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => Code::DeadlineExceeded,

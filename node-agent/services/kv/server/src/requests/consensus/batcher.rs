@@ -288,7 +288,7 @@ pub(crate) fn size(change: &Change) -> usize {
         Change::SetFor { key, value, .. } => key.len() + value.as_ref().len(),
         Change::SwapFor { key, old, new, .. } => key.len() + old.as_ref().len() + new.as_ref().len(),
         Change::Append { journal, value } => journal.len() + value.as_ref().len(),
-        Change::RemoveJournal { journal } => journal.len(),
+        Change::RemoveJournal { journal: name } | Change::ExtractAt { server: name, .. } => name.len(),
         Change::Transact(transaction) => transaction.bytes(),
         Change::Txn(txn) => txn.bytes(),
         Change::Open { .. } | Change::OpenAbove { .. }
@@ -299,6 +299,7 @@ pub(crate) fn size(change: &Change) -> usize {
         | Change::Expire
         | Change::KeepPast { .. }
         | Change::KeepDeleted
+        | Change::BeginFormat19
         | Change::GrantAs { .. }
         | Change::Compact { .. }
         | Change::OpenLease(_)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_core::{Change, Command, KvState, Outcome};
+use kv_core::{Change, Command, FORMAT_19, KvState, Outcome, Request};
 use net::front::{Leader, Peers};
 use parking_lot::Mutex;
 use replication::{Leadership, NodeId, ProposeError, ReadError, Replica};
@@ -292,13 +292,35 @@ impl LeaderClient {
     }
 
     /// Commits a command on the leader itself.
-    pub(crate) async fn order_here(&self, command: Command) -> Result<Vec<Outcome>, NoOutcome> {
-        let Command::Batch(requests) = &command;
+    pub(crate) async fn order_here(
+        &self,
+        Command::Batch(mut requests): Command,
+    ) -> Result<Vec<Outcome>, NoOutcome> {
+        // Every request passes here, so in a new group none precedes the rules of this format.
+        let begins = self.replica.group_format() >= FORMAT_19 && !self.replica.local(KvState::has_format_19);
+        if begins {
+            let change = Change::BeginFormat19;
+            requests.insert(
+                0,
+                Request {
+                    session: 0,
+                    seq: 0,
+                    floor: 0,
+                    change,
+                },
+            );
+        }
         if requests.iter().any(|request| request.change == Change::Expire) {
             self.wait_for_log_time().await;
         }
         let latest_ms = self.time_may_pass_until();
-        let outcomes = self.replica.propose_until(latest_ms, command).await;
+        let mut outcomes = self
+            .replica
+            .propose_until(latest_ms, Command::Batch(requests))
+            .await;
+        if let (Ok(outcomes), true) = (&mut outcomes, begins) {
+            outcomes.remove(0);
+        }
         if outcomes
             .iter()
             .flatten()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_core::{Change, Item, KvState, Lifetime, Outcome, Owner, Value};
+use kv_core::{Change, KvState, Lifetime, Outcome, Owner, Value};
 use replication::{NodeId, Replica};
 
 use super::proposer::{Proposer, accepted};
@@ -24,10 +24,6 @@ pub enum OfflineOutcome {
     Committed(Outcome),
     /// The write is in this member's outbox, on disk.
     Queued,
-    /// The write was queued and has since been merged. Only a blocking request waits for that.
-    Merged,
-    /// The write was queued and lost a conflict in the merge. This is the key's current item.
-    Dropped(Option<Item>),
 }
 
 /// A put or a deletion of one key.
@@ -136,7 +132,7 @@ impl OfflineWrites {
         let draft = NewOfflineWrite {
             member,
             policy: self.limits.policy_of(&write.key),
-            key: write.key.clone(),
+            key: write.key,
             value: write.value,
             request: in_doubt.as_ref().map_or((0, 0), WriteIdentity::ids),
             // The owner's rights are checked again before the merge. A write without an owner would skip that check.
@@ -150,21 +146,11 @@ impl OfflineWrites {
             Some(WriteIdentity::Own(number)) => Some(number),
             _ => None,
         };
-        let number = self
-            .outbox
+        self.outbox
             .append(draft, request, slot)
             .await
             .map_err(outbox_error)?;
-        if !requester.terms.blocking {
-            return Ok(OfflineOutcome::Queued);
-        }
-        self.outbox.merged_to(number).await;
-        Ok(self
-            .replica
-            .local(|state| match state.was_dropped(member, number) {
-                true => OfflineOutcome::Dropped(state.get(&*write.key).cloned()),
-                false => OfflineOutcome::Merged,
-            }))
+        Ok(OfflineOutcome::Queued)
     }
 
     /// Waits until local reads on this member see a committed write, and would still see it after a restart without a

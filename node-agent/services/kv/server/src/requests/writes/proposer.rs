@@ -6,7 +6,8 @@
 
 use std::sync::Arc;
 
-use kv_api::Ticket;
+use hyper::StatusCode;
+use kv_api::{Refusal, Ticket, is_keyed};
 use kv_core::{Change, KvState, Outcome};
 use replication::Replica;
 
@@ -195,7 +196,20 @@ impl Proposer {
 
 /// Turns the outcomes with which the store refuses a change into errors.
 pub(super) fn accepted(outcome: Outcome, change: &Change, ticket: Ticket) -> Result<Outcome, RequestError> {
+    let of_key = |status, sentence| RequestError::IdempotencyKey(Refusal::new(status, sentence));
     Err(match outcome {
+        Outcome::KeyReused => of_key(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "this `Idempotency-Key` was used for a different request: nothing was changed; give each write a new key",
+        ),
+        Outcome::KeysFull => of_key(
+            StatusCode::TOO_MANY_REQUESTS,
+            "the store holds as many idempotency keys as it can: retry later with the same key. For this many writes, use sessions",
+        ),
+        Outcome::NoSession if is_keyed(ticket.session) => of_key(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "`Idempotency-Key` needs log format 19, which the group has not reached: finish its upgrade",
+        ),
         Outcome::Cancelled => RequestError::Timeout,
         Outcome::NoSession => RequestError::NoSession(ticket),
         Outcome::Forgotten => RequestError::Forgotten(ticket),
