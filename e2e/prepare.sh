@@ -101,6 +101,8 @@ install_programs() {
     command -v ansible-playbook >/dev/null || missing+=(ansible-core)
     # The reference for templates.
     /usr/bin/python3 -c 'import jinja2' 2>/dev/null || missing+=(python3-jinja2)
+    # Installs the store's Python client.
+    /usr/bin/python3 -c 'import setuptools, wheel, pip' 2>/dev/null || missing+=(python3-pip python3-setuptools python3-wheel)
     # What the unpacked Patroni and PostgreSQL need: libraries, none of which runs by itself.
     /usr/bin/python3 -c 'import dateutil, etcd, psutil, psycopg2, yaml' 2>/dev/null ||
         missing+=(python3-dateutil python3-etcd python3-psutil python3-psycopg2 python3-yaml)
@@ -167,6 +169,18 @@ install_nextest() {
     install_cargo_tool cargo-nextest 0.9.132
     # It reads the manifests of crates that no build has needed, also where it has no network.
     cargo fetch --quiet --locked
+}
+
+# install_python_tool PACKAGE VERSION: makes that version findable. Debian's is missing, or too old.
+install_python_tool() {
+    local place=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/tools/$1-$2
+    export PATH=$place/bin:$PATH
+    [[ -x $place/bin/$1 ]] && return
+    python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+    python3 -m venv --clear "$place/environment"
+    "$place/environment/bin/pip" install --quiet --disable-pip-version-check "$1==$2"
+    mkdir -p "$place/bin"
+    ln -sf "$place/environment/bin/$1" "$place/bin"
 }
 
 # install_go_tool COMMAND CONDA-PACKAGE VERSION GO-PACKAGE: makes that version of a tool that Debian lacks findable. The

@@ -58,10 +58,17 @@ other_lints() {
     cargo deny --locked check --hide-inclusion-graph bans licenses sources
     section "shell scripts"
     command -v shellcheck >/dev/null || install_packages shellcheck
-    shellcheck --external-sources .ci/run bench/run packaging/deb e2e/bench/run e2e/etcd.d/newest/run \
+    shellcheck --external-sources .ci/run bench/run packaging/deb e2e/bench/run e2e/etcd.d/newest/run e2e/clients.d/install \
         e2e/{selection.sh,suites.sh} packaging/{release,image-root,install} packaging/{lib,release.d}/*.sh e2e/release.d/*.sh
     section "Go"
     e2e/etcd.d/newest/run vet
+    CGO_ENABLED=0 go -C clients/go vet -trimpath ./...
+    CGO_ENABLED=0 go -C e2e/clients.d/go vet -trimpath ./...
+    section "Python"
+    install_python_tool ruff 0.17.9
+    install_python_tool mypy 2.5.0
+    ruff check --no-cache --config clients/python/pyproject.toml clients/python e2e/clients.d
+    mypy --cache-dir /dev/null --config-file clients/python/pyproject.toml clients/python/src
     section "GitHub workflows"
     install_go_tool actionlint actionlint 1.7.12 github.com/rhysd/actionlint/cmd/actionlint
     actionlint .github/workflows/*

@@ -39,6 +39,7 @@ mod kv_backup;
 mod kv_bad_disk;
 mod kv_bus;
 mod kv_caches;
+mod kv_clients;
 mod kv_closed;
 mod kv_command;
 mod kv_etcd;

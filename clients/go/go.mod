@@ -1,0 +1,3 @@
+module quorate.dev/kv
+
+go 1.23
