@@ -331,19 +331,20 @@ fn offline_writes_at_a_cache_are_refused_once_the_store_is_far_beyond_its_quota(
         machines.cli("config apply --take-over /var/lib/quorate/quota")?;
         let value = machines.disk(CACHE).join("value");
         std::fs::write(&value, vec![b'x'; 1 << 20])?;
-        let put = |number: u32, terms: &str| {
+        let put = |number: u32| {
             let body = format!("@{}", value.display());
             ask(
                 CACHE,
                 &["-X", "PUT", "--data-binary", &body],
-                &format!("kv/{number}?consistent=false{terms}"),
+                &format!("kv/{number}?consistent=false"),
             )
         };
         for number in 0..20 {
-            ensure!(put(number, "&blocking=true")?.0 == 200);
+            ensure!(put(number)?.0 == 202);
+            eventually("the merge", DEADLINE, || has_queued(0))?;
         }
         for number in 20..35 {
-            ensure!(put(number, "")?.0 == 202);
+            ensure!(put(number)?.0 == 202);
         }
         // A forwarded read waits for the outbox.
         ensure!(ask(CACHE, &[], "kv/key?timeoutMs=3000")?.0 == 504);

@@ -74,7 +74,7 @@ proptest! {
         files in prop::collection::vec(log(), 1..4),
         copies in prop::collection::vec((0..4_usize, any::<(usize, usize)>(), any::<bool>()), 0..30),
     ) {
-        let (mut state, mut returned) = (store(), std::collections::BTreeSet::new());
+        let (mut state, mut returned) = (store(), BTreeSet::new());
         let whole = (0..files.len()).map(|file| (file, (0, files[file].len()), false));
         for (file, ends, restarts) in copies.into_iter().chain(whole) {
             let file = file % files.len();
@@ -97,7 +97,7 @@ proptest! {
         lines in log(),
         copies in prop::collection::vec((any::<(usize, usize)>(), any::<bool>()), 0..30),
     ) {
-        let (mut state, mut returned) = (store(), std::collections::BTreeSet::new());
+        let (mut state, mut returned) = (store(), BTreeSet::new());
         for (ends, knows_offset) in copies.into_iter().chain([((0, lines.len()), true)]) {
             let part = window(lines.len(), ends);
             let Some(first) = part.clone().find(|number| !lines[*number].1.starts_with(' ')) else { continue };
