@@ -128,7 +128,18 @@ fn take(world: &World, together: &[Event], next: u64, who: &str) {
     }
     let mut events = lock(&world.watched.events);
     let known = events.entry(next).or_insert_with(|| together.to_vec());
-    if known != together {
+    // A compaction drops the values that its own revision has replaced, so a later watcher may lack them.
+    let compacted = |events: &[Event]| {
+        let mut events = events.to_vec();
+        events
+            .iter_mut()
+            .flat_map(|event| &mut event.trace)
+            .for_each(|trace| {
+                trace.before.take_if(|before| before.modified < next);
+            });
+        events
+    };
+    if known != together && compacted(known) != together && *known != compacted(together) {
         world.broke(format!("{who} was told {together:?}, another one {known:?}"));
     }
 }
