@@ -167,6 +167,18 @@ fn copy_without_a_position_needs_the_last_lines_or_is_refused_with_the_reason() 
 }
 
 #[test]
+fn truncated_copy_is_refused_if_the_last_lines_are_mostly_equal() {
+    let line = |number| match number {
+        1..310 => "again\n".to_owned(),
+        _ => format!("{number}\n"),
+    };
+    let (mut state, lines) = (store(), Vec::from_iter((0..320).map(line)));
+    by_content(&mut state, &lines[..300]);
+    let outcome = by_content(&mut state, &lines[310 - TAIL_LINES_MAX..]);
+    assert_eq!(outcome, Outcome::Unplaced(Unplaced::Ambiguous));
+}
+
+#[test]
 fn server_keeps_its_kind_of_position() {
     let in_file = PlacedCopy::in_file(b"a\n", "file", 0).unwrap();
     let timed = PlacedCopy::by_timestamps(b"2027-01-05T10:00:00+01:00 a\n", Some(0)).unwrap();
