@@ -159,7 +159,7 @@ impl LogFile {
             .zip(lines.windows(TAIL_LINES_MAX))
             .filter(|(_, window)| *window == tail);
         let (end, _) = ends.next().ok_or(Unplaced::NoOverlap)?;
-        // Lines that repeat among themselves may well recur together in a part of the log that the copy begins in.
+        // A tail of mostly equal lines may occur elsewhere in the log, so finding it does not show where the copy lies.
         let repeats = BTreeSet::from_iter(tail).len() <= TAIL_LINES_MAX / 2;
         match repeats || ends.next().is_some() {
             true => Err(Unplaced::Ambiguous),
