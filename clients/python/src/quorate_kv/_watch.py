@@ -38,7 +38,12 @@ class Watch:
         while not self._is_closed:
             if self._changes:
                 return self._changes.popleft()
-            self._receive(Options(timeout=RESUME_SECONDS))
+            try:
+                self._receive(Options(timeout=RESUME_SECONDS))
+            except BaseException:
+                # An exception from a signal handler can interrupt a revision, which must then be received again.
+                self._disconnect()
+                raise
         self._disconnect()
         raise StopIteration
 
